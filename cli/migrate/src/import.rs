@@ -12,23 +12,31 @@ use crate::send::Sender;
 use crate::{Error, Report, rules, unsupported};
 
 /// Import options; the flags of `keyward migrate open`.
-#[derive(Debug, Default)]
+#[derive(clap::Args, Debug)]
 pub struct Options {
-    /// Mounts to put at another path, each as `SOURCE=TARGET`.
+    /// Import a mount at another path and rewrite the policies: secret=vault-secret, auth/approle=auth/vault-approle
+    #[arg(long, value_name = "OLD=NEW")]
     pub mount: Vec<String>,
-    /// Policies to rename, each as `SOURCE=TARGET`.
+    /// Rename a policy, also in roles, users and tokens; NAME=NAME uses the existing policy
+    #[arg(long, value_name = "OLD=NEW")]
     pub policy: Vec<String>,
-    /// Paths at which local changes are overwritten; a trailing slash includes everything below.
+    /// Overwrite local changes at this path, or below it if it ends in `/`
+    #[arg(long, value_name = "PATH")]
     pub replace: Vec<String>,
-    /// Whether to import root tokens.
+    /// Also import root tokens; requires a root token
+    #[arg(long)]
     pub root_tokens: bool,
-    /// Whether to continue although logins lose their second factor.
+    /// Import no login enforcements, so that no login is asked for a second factor
+    #[arg(long)]
     pub without_mfa: bool,
-    /// Whether to continue although only the root namespace is imported.
+    /// Import only the root namespace of an OpenBao that has others
+    #[arg(long)]
     pub without_namespaces: bool,
-    /// Whether to continue although policies, identities or revocation lists are rejected.
+    /// Continue even if some policies, entities, groups or revocation lists cannot be imported
+    #[arg(long)]
     pub partial: bool,
-    /// Whether to continue although a later snapshot was imported before.
+    /// Continue even if a later snapshot of this Vault was imported; its changes are reverted
+    #[arg(long)]
     pub older: bool,
 }
 
@@ -130,7 +138,7 @@ fn check(snapshot: &Snapshot, known: &SourceStatus, options: &Options) -> Result
 
     let totp = snapshot.totp_methods().map(|found| Ok(found?.id)).collect::<Result<Vec<_>, Error>>()?;
     let mut enforcements = snapshot.mfa_enforcements().collect::<Result<Vec<_>, _>>()?;
-    enforcements.retain(|found| !found.method_ids.iter().all(|id| totp.contains(id)));
+    enforcements.retain(|found| !found.mfa_method_ids.iter().all(|id| totp.contains(id)));
 
     let enforced: Vec<_> = enforcements.into_iter().map(|found| found.name).collect();
     if !enforced.is_empty() && !options.without_mfa {

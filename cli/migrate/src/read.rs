@@ -24,7 +24,7 @@ mod transit;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::import::content::{self, Lifetimes, Lockout};
+use keyward_api::import::content::{self, Lifetimes};
 use keyward_model::Timestamp;
 use keyward_snapshot::{Error as SnapshotError, Mount, PolicyKind, Snapshot};
 
@@ -87,15 +87,13 @@ impl<'a> Reader<'a> {
             return None;
         }
 
-        match mount.kv_version() {
-            _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
-            None if mount.kind == "aws" => Some("aws-sts"),
-            None if mount.kind == "pki" => Some("pki"),
-            Some(2) => Some("kv2"),
-            Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
-            None if mount.kind == "ssh" => Some("ssh"),
-            None if mount.kind == "transit" => Some("transit"),
-            None => (mount.kind == "database").then_some("database"),
+        match mount.kind.as_str() {
+            kind if is_method => METHODS.contains(&kind).then_some(kind),
+            _ if mount.kv_version() == Some(2) => Some("kv2"),
+            "kv" => Some("kv1"),
+            "aws" => Some("aws-sts"),
+            kind @ ("generic" | "pki" | "ssh" | "transit" | "database") => Some(kind),
+            _ => None,
         }
     }
 
@@ -128,13 +126,6 @@ impl<'a> Reader<'a> {
 
     fn mount(&self, source: &Mount, engine: &str, path: String) -> Result<content::Mount, Error> {
         let config = &source.config;
-        let lists = [
-            ("audit_non_hmac_request_keys", &config.audit_non_hmac_request_keys),
-            ("audit_non_hmac_response_keys", &config.audit_non_hmac_response_keys),
-            ("passthrough_request_headers", &config.passthrough_request_headers),
-            ("allowed_response_headers", &config.allowed_response_headers),
-        ];
-
         let kv = if engine == "kv2" { self.snapshot.kv2_config(source)? } else { Default::default() };
         Ok(content::Mount {
             token_type: if path.starts_with("auth/") && config.token_type != "default" {
@@ -148,22 +139,12 @@ impl<'a> Reader<'a> {
             description: source.description.clone(),
             accessor: source.accessor.clone(),
             options: Some(source.options.clone()).filter(|options| !options.is_empty()),
-            lifetimes: lifetimes(source),
+            lifetimes: config.lifetimes,
             listing_visibility: config.listing_visibility.clone(),
             local: source.local,
-            lists: lists.into_iter().map(|(name, list)| (name.to_owned(), list.clone())).collect(),
-            lockout: config.user_lockout.map(|lockout| Lockout {
-                threshold: u32::try_from(lockout.threshold).unwrap_or(u32::MAX),
-                duration_s: signed(lockout.duration),
-                reset_s: signed(lockout.counter_reset),
-                disabled: lockout.disabled,
-            }),
-            kv: content::KvConfig {
-                max_versions: kv.max_versions,
-                cas_required: kv.cas_required,
-                metadata_cas_required: kv.metadata_cas_required,
-                delete_version_after: kv.delete_version_after.max(-1),
-            },
+            lists: config.lists.clone(),
+            lockout: config.user_lockout,
+            kv,
         })
     }
 
@@ -259,7 +240,7 @@ impl<'a> Reader<'a> {
             let policy = policy?;
             sink(ImportItem::new(format!("sys/policies/password/{}", policy.name), &policy.text))?;
         }
-        match self.token_store().map(lifetimes).filter(|set| *set != Lifetimes::default()) {
+        match self.token_store().map(|store| store.config.lifetimes).filter(|set| *set != Lifetimes::default()) {
             Some(set) => sink(ImportItem::new("sys/auth/token/tune".into(), &set)),
             None => Ok(()),
         }
@@ -299,10 +280,6 @@ fn or_unreadable<T>(
         }
         item => make(item?),
     }
-}
-
-fn lifetimes(mount: &Mount) -> Lifetimes {
-    Lifetimes { default_s: signed(mount.config.default_lease_ttl), max_s: signed(mount.config.max_lease_ttl) }
 }
 
 fn signed(number: u64) -> i64 {

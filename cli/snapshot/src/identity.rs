@@ -2,52 +2,35 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::import::content;
 use keyward_model::Timestamp;
 
 use crate::proto::Message;
-use crate::snapshot::or_error;
+use crate::snapshot::{flattened, or_error};
 use crate::{Error, Items, Snapshot};
 
 /// An identity entity: a person or a machine.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub struct Entity {
     /// The ID that tokens, groups and policies refer to.
     pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Operator-defined metadata.
-    pub metadata: BTreeMap<String, String>,
-    /// Policies that apply to all of the entity's tokens.
-    pub policies: Vec<String>,
-    /// Whether the entity's tokens are rejected.
-    pub disabled: bool,
-    /// Entities merged into this one. Tokens may still refer to them.
-    pub merged_entity_ids: Vec<String>,
-    /// Creation time.
-    pub created: Option<Timestamp>,
+    /// Its fields, with the source's names of policies.
+    pub content: content::Entity,
     /// Aliases, including those of local mounts.
     pub aliases: Vec<Alias>,
 }
 
 /// A group of entities and other groups.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub struct Group {
     /// The ID that other groups and policies refer to.
     pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Whether membership is determined by an auth method.
-    pub external: bool,
-    /// Policies that apply to all members.
-    pub policies: Vec<String>,
+    /// Its fields but the alias, with the source's names of policies.
+    pub content: content::Group,
     /// The groups of which this one is a member.
     pub parent_group_ids: Vec<String>,
     /// Member entities. For an external group, as of their last login or renewal.
     pub member_entity_ids: Vec<String>,
-    /// Operator-defined metadata.
-    pub metadata: BTreeMap<String, String>,
-    /// Creation time.
-    pub created: Option<Timestamp>,
     /// The group alias. Only external groups have one.
     pub alias: Option<Alias>,
 }
@@ -89,14 +72,16 @@ impl Snapshot {
         self.packed("packer/group/buckets/", |_, stored| {
             Ok(Group {
                 id: stored.text(1)?,
-                name: stored.text(2)?,
-                external: stored.text(12)? == "external",
-                policies: stored.texts(3)?,
+                content: content::Group {
+                    name: stored.text(2)?,
+                    external: stored.text(12)? == "external",
+                    policies: stored.texts(3)?,
+                    metadata: stored.pairs(6)?,
+                    alias: None,
+                    created: stored.time(7)?.unwrap_or_default(),
+                },
                 parent_group_ids: stored.texts(4)?,
                 member_entity_ids: stored.texts(5)?,
-                metadata: stored.pairs(6)?,
-                created: stored.time(7)?,
-
                 alias: stored.message(11)?.as_ref().map(alias).transpose()?,
             })
         })
@@ -131,27 +116,20 @@ impl Snapshot {
             };
             Message::parse(value.expose())?.messages(2)?.iter().map(unpack).collect::<Result<Vec<_>, _>>()
         });
-
-        Box::new(
-            buckets.flat_map(|bucket| {
-                or_error(bucket.map(|items| -> Items<'a, T> { Box::new(items.into_iter().map(Ok)) }))
-            }),
-        )
+        flattened(buckets)
     }
 }
 
 fn entity(stored: &Message<'_>) -> Result<Entity, Error> {
-    Ok(Entity {
-        id: stored.text(2)?,
+    let content = content::Entity {
         name: stored.text(3)?,
         metadata: stored.pairs(4)?,
         policies: stored.texts(8)?,
         disabled: stored.flag(11)?,
-        merged_entity_ids: stored.texts(7)?,
-        created: stored.time(5)?,
-
-        aliases: aliases(stored)?,
-    })
+        merged: stored.texts(7)?,
+        created: stored.time(5)?.unwrap_or_default(),
+    };
+    Ok(Entity { id: stored.text(2)?, content, aliases: aliases(stored)? })
 }
 
 fn aliases(of: &Message<'_>) -> Result<Vec<Alias>, Error> {

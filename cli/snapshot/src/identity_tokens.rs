@@ -1,38 +1,11 @@
 //! The issuer, keys and roles of identity tokens.
 
-use std::collections::BTreeMap;
-
-use keyward_model::{Secret, Timestamp};
+use keyward_api::Hidden;
+use keyward_api::import::content::{Jwk, SigningKey};
 
 use crate::definitions::IDENTITY_TOKEN_ROLE;
 use crate::json::Json;
 use crate::{Definition, Error, Items, Snapshot};
-
-/// The members of a JSON Web Key; empty if Vault has not generated it.
-pub type Jwk = BTreeMap<String, Secret<String>>;
-
-/// A key of `identity/oidc/key/`.
-#[derive(Debug)]
-pub struct SigningKey {
-    /// Its name.
-    pub name: String,
-    /// The JOSE name of its algorithm.
-    pub algorithm: String,
-    /// The audiences for which it signs.
-    pub allowed_client_ids: Vec<String>,
-    /// In seconds.
-    pub rotation_period: i64,
-    /// In seconds.
-    pub verification_ttl: i64,
-    /// The time of its next rotation.
-    pub next_rotation: Timestamp,
-    /// The private key that signs.
-    pub current: Jwk,
-    /// Its successor.
-    pub next: Jwk,
-    /// Former public keys, each with the end of its publication.
-    pub retired: Vec<(Jwk, Timestamp)>,
-}
 
 impl Snapshot {
     /// The configured issuer of identity tokens.
@@ -50,15 +23,14 @@ impl Snapshot {
         self.store.objects(&self.token_path("roles/"), |name, stored| IDENTITY_TOKEN_ROLE.definition(name, stored))
     }
 
-    /// The keys of identity tokens.
-    pub fn signing_keys(&self) -> Items<'_, SigningKey> {
+    /// The keys of identity tokens, with their names. A JSON Web Key is empty if Vault has not generated it.
+    pub fn signing_keys(&self) -> Items<'_, (String, SigningKey)> {
         self.store.objects(&self.token_path("named_keys/"), move |name, mut stored| {
             let mut key = SigningKey {
-                name: name.to_owned(),
                 algorithm: stored.text("signing_algorithm")?,
                 allowed_client_ids: stored.texts("allowed_client_ids")?,
-                rotation_period: stored.signed_seconds("rotation_period")?,
-                verification_ttl: stored.signed_seconds("verification_ttl")?,
+                rotation_period_s: stored.signed_seconds("rotation_period")?,
+                verification_ttl_s: stored.signed_seconds("verification_ttl")?,
                 next_rotation: stored.time("next_rotation")?.unwrap_or_default(),
                 current: jwk(&stored.take_object("signing_key")?.unwrap_or_default())?,
                 next: jwk(&stored.take_object("next_signing_key")?.unwrap_or_default())?,
@@ -66,16 +38,16 @@ impl Snapshot {
             };
             for member in stored.take_objects("key_ring")? {
                 let id = member.text("key_id")?;
-                if [&key.current, &key.next].iter().any(|jwk| jwk.get("kid").is_some_and(|kid| *kid.expose() == id)) {
+                if [&key.current, &key.next].iter().any(|jwk| jwk.get("kid").is_some_and(|kid| kid.expose() == id)) {
                     continue;
                 }
                 // After a change of algorithm, Vault sets no end for the former keys.
-                let until = member.time("expire_at")?.unwrap_or(key.next_rotation.plus_seconds(key.verification_ttl));
+                let until = member.time("expire_at")?.unwrap_or(key.next_rotation.plus_seconds(key.verification_ttl_s));
                 let public = self.store.json(&self.token_path(&format!("public_keys/{id}")), |stored| jwk(&stored))?;
                 key.retired.extend(public.map(|public| (public, until)));
             }
 
-            Ok(key)
+            Ok((name.to_owned(), key))
         })
     }
 
@@ -87,7 +59,7 @@ impl Snapshot {
 fn jwk(stored: &Json) -> Result<Jwk, Error> {
     let mut members = Jwk::new();
     for name in stored.names() {
-        members.extend(stored.secret(&name)?.map(|value| (name, value)));
+        members.extend(stored.secret(&name)?.map(|value| (name, Hidden(value))));
     }
     Ok(members)
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use keyward_model::{Secret, SecretBytes, Timestamp};
+use keyward_api::import::content::{self, Author, KvConfig, Version};
+use keyward_model::{Secret, SecretBytes};
 use sha2::{Digest as _, Sha256};
 
 use crate::proto::Message;
@@ -18,81 +19,15 @@ pub struct Kv1Secret {
     pub value: SecretBytes,
 }
 
-/// The settings of a KV 2 mount.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Kv2Config {
-    /// Zero means ten.
-    pub max_versions: u32,
-    /// Whether every write requires check-and-set.
-    pub cas_required: bool,
-    /// In seconds. If negative, versions are never deleted automatically, regardless of a secret's own setting.
-    pub delete_version_after: i64,
-    /// OpenBao only: whether every metadata change requires check-and-set.
-    pub metadata_cas_required: bool,
-}
-
 /// A KV 2 secret with all retained versions.
 #[derive(Debug)]
 pub struct Kv2Secret {
     /// Path relative to the mount, without `data/`.
     pub path: String,
-    /// Zero where only metadata was written.
-    pub current_version: u64,
-    /// As reported by the API: zero until a version has been pruned.
-    pub oldest_version: u64,
-    /// Creation time.
-    pub created: Option<Timestamp>,
-    /// Last update time.
-    pub updated: Option<Timestamp>,
-    /// Zero means the mount's setting.
-    pub max_versions: u32,
-    /// Whether every write requires check-and-set.
-    pub cas_required: bool,
-    /// Seconds.
-    pub delete_version_after: i64,
-    /// User-defined metadata.
-    pub custom_metadata: BTreeMap<String, String>,
-    /// The last writer, if the release records it. OpenBao does not.
-    pub last_updated_by: Option<Actor>,
-    /// OpenBao only: counts changes of the metadata.
-    pub metadata_version: u64,
-    /// OpenBao only: whether every metadata change requires check-and-set.
-    pub metadata_cas_required: bool,
-    /// Versions in ascending order.
-    pub versions: Vec<Kv2Version>,
-}
-
-/// A version of a secret.
-#[derive(Debug)]
-pub struct Kv2Version {
-    /// Version number, starting at 1.
-    pub number: u64,
-    /// Creation time.
-    pub created: Option<Timestamp>,
-    /// Past or scheduled deletion time.
-    pub deletion: Option<Timestamp>,
-    /// Its value was erased.
-    pub destroyed: bool,
-    /// The creator, if the release records it. OpenBao does not.
-    pub created_by: Option<Actor>,
-    /// The deleter, if the release records it. OpenBao does not.
-    pub deleted_by: Option<Actor>,
-    /// The stored JSON object, also for a deleted version. `None` if it was destroyed or is missing from Vault's
-    /// storage.
-    pub value: Option<SecretBytes>,
-}
-
-/// The caller that changed a secret.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Actor {
-    /// The token's display name.
-    pub actor: String,
-    /// Such as `create`, `update` or `delete`.
-    pub operation: String,
-    /// Empty for a token without an entity.
-    pub entity_id: String,
-    /// The ID that Vault uses for client counting.
-    pub client_id: String,
+    /// Its settings and versions. OpenBao records no authors.
+    pub metadata: content::Secret,
+    /// The stored JSON objects by version, also of deleted ones. One that is missing from Vault's storage is absent.
+    pub values: BTreeMap<u64, SecretBytes>,
 }
 
 impl Snapshot {
@@ -105,13 +40,13 @@ impl Snapshot {
     ///
     /// # Errors
     /// [`Error::Entry`], [`Error::Spool`].
-    pub fn kv2_config(&self, mount: &Mount) -> Result<Kv2Config, Error> {
+    pub fn kv2_config(&self, mount: &Mount) -> Result<KvConfig, Error> {
         let config = self.store.get(&format!("{}config", folder(mount)), |value| {
             let config = Message::parse(value.expose())?;
-            Ok(Kv2Config {
+            Ok(KvConfig {
                 max_versions: config.number_u32(1)?,
                 cas_required: config.flag(2)?,
-                delete_version_after: config.seconds(3)?,
+                delete_version_after: config.seconds(3)?.max(-1),
                 metadata_cas_required: config.flag(400)?,
             })
         });
@@ -124,16 +59,17 @@ impl Snapshot {
         or_error(self.kv2_salt(mount, &folder).map(|salt| {
             self.store.items(&format!("{folder}metadata/"), move |_, value| {
                 let mut secret = secret(&Message::parse(value.expose())?)?;
-                for version in secret.versions.iter_mut().filter(|version| !version.destroyed) {
+                for version in secret.metadata.versions.iter().filter(|version| !version.destroyed) {
                     // Vault stores each version under the salted hash of the secret's path and the version's number.
                     let salt = salt.as_ref().ok_or_else(|| Error::entry("is missing").at(&format!("{folder}salt")))?;
                     let named = Sha256::new_with_prefix(salt.expose())
                         .chain_update(format!("{}|{}", secret.path, version.number));
                     let hash = hex::encode(named.finalize());
                     let path = format!("{folder}versions/{}/{}", &hash[..3], &hash[3..]);
-                    version.value = self
+                    let value = self
                         .store
                         .get(&path, |value| Ok(Secret::new(Message::parse(value.expose())?.bytes(1)?.to_vec())))?;
+                    secret.values.extend(value.map(|value| (version.number, value)));
                 }
 
                 Ok(secret)
@@ -165,41 +101,39 @@ fn secret(stored: &Message<'_>) -> Result<Kv2Secret, Error> {
     for pair in stored.messages(2)? {
         let number = pair.number(1)?;
         let metadata = pair.message(2)?.unwrap_or_default();
-        let version = Kv2Version {
+        let version = Version {
             number,
-            created: metadata.time(1)?,
+            created: metadata.time(1)?.unwrap_or_default(),
             deletion: metadata.time(2)?,
             destroyed: metadata.flag(3)?,
-            created_by: actor(&metadata, 4)?,
-            deleted_by: actor(&metadata, 5)?,
-            value: None,
+            created_by: author(&metadata, 4)?,
+            deleted_by: author(&metadata, 5)?,
         };
         versions.insert(number, version);
     }
 
-    Ok(Kv2Secret {
-        path: stored.text(1)?,
-        current_version: stored.number(3)?,
-        oldest_version: stored.number(4)?,
-        created: stored.time(5)?,
-        updated: stored.time(6)?,
-        max_versions: stored.number_u32(7)?,
-        cas_required: stored.flag(8)?,
-        delete_version_after: stored.seconds(9)?,
+    let metadata = content::Secret {
+        current: stored.number(3)?,
+        oldest: stored.number(4)?,
+        created: stored.time(5)?.unwrap_or_default(),
+        updated: stored.time(6)?.unwrap_or_default(),
+        settings: KvConfig {
+            max_versions: stored.number_u32(7)?,
+            cas_required: stored.flag(8)?,
+            delete_version_after: stored.seconds(9)?,
+            metadata_cas_required: stored.flag(400)?,
+        },
         custom_metadata: stored.pairs(10)?,
-        last_updated_by: actor(stored, 11)?,
+        updated_by: author(stored, 11)?,
         metadata_version: stored.number(401)?,
-        metadata_cas_required: stored.flag(400)?,
         versions: versions.into_values().collect(),
-    })
+    };
+    Ok(Kv2Secret { path: stored.text(1)?, metadata, values: BTreeMap::new() })
 }
 
-fn actor(of: &Message<'_>, field: u64) -> Result<Option<Actor>, Error> {
+fn author(of: &Message<'_>, field: u64) -> Result<Option<Author>, Error> {
     let Some(attribution) = of.message(field)? else { return Ok(None) };
-    Ok(Some(Actor {
-        actor: attribution.text(1)?,
-        operation: attribution.text(2)?,
-        entity_id: attribution.text(3)?,
-        client_id: attribution.text(4)?,
-    }))
+    let entity_id = attribution.text(3)?;
+    let client = if entity_id.is_empty() { attribution.text(4)? } else { entity_id };
+    Ok(Some(Author { actor: attribution.text(1)?, operation: attribution.text(2)?, client }))
 }

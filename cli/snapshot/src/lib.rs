@@ -8,7 +8,7 @@
 //! for mount in snapshot.mounts().iter().filter(|mount| mount.kv_version() == Some(2)) {
 //!     for secret in snapshot.kv2_secrets(mount) {
 //!         let secret = secret?;
-//!         let first = secret.versions.first().and_then(|version| version.value.as_ref());
+//!         let first = secret.values.get(&1);
 //!     }
 //! }
 //! # Ok(())
@@ -18,7 +18,7 @@
 //! Entries are spooled, still encrypted, to an unnamed temporary file. [`Items`] iterators decrypt one item at a time,
 //! in storage path order, and can be requested any number of times. An error for one item does not end the iteration.
 //!
-//! Durations are whole seconds, and zero where none is set. A time that is not set is `None`.
+//! Durations are whole seconds, and zero where none is set. An optional time that is not set is `None`.
 //!
 //! Modules: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
 //! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
@@ -76,11 +76,10 @@ pub use database::StaticRole;
 pub use definitions::Definition;
 pub use error::{Error, UnsupportedInput};
 pub use identity::{Alias, Entity, Group};
-pub use identity_tokens::{Jwk, SigningKey};
-pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
-pub use logins::{AppRole, Crl, SecretId, User};
+pub use kv::{Kv1Secret, Kv2Secret};
+pub use logins::{AppRole, Crl, User};
 pub use mfa::{TotpKey, TotpMethod, TotpParameters};
-pub use mounts::{Lockout, Mount, MountConfig};
+pub use mounts::{Mount, MountConfig};
 pub use pki::PkiCertificate;
 pub use sealed::{Cloud, Seal, Sealed};
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};

@@ -1,11 +1,11 @@
 //! Auth method data that cannot be written back through Vault's API: keys, hashes and revoked serial numbers.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use keyward_model::{Secret, Timestamp};
+use keyward_api::Hidden;
+use keyward_api::import::content::SecretId;
+use keyward_model::Secret;
 use sha2::{Digest as _, Sha256};
 
 use crate::definitions::{APPROLE, USER};
@@ -28,31 +28,6 @@ pub struct AppRole {
     local: bool,
     /// Roles from early releases index their secret IDs by the name in its original case.
     keeps_case: bool,
-}
-
-/// A secret ID. Expired ones may still be stored.
-#[derive(Debug)]
-pub struct SecretId {
-    /// HMAC-SHA-256 of the secret id under [`AppRole::hmac_key`].
-    pub hmac: Secret<[u8; 32]>,
-    /// The accessor, which identifies the secret ID without granting access.
-    pub accessor: String,
-    /// Remaining uses; zero for unlimited.
-    pub num_uses: u64,
-    /// TTL at creation, in seconds.
-    pub ttl: u64,
-    /// Creation time.
-    pub created: Option<Timestamp>,
-    /// Last update time.
-    pub updated: Option<Timestamp>,
-    /// Expiry time, or `None` if it never expires.
-    pub expires: Option<Timestamp>,
-    /// Metadata copied to the tokens it issues.
-    pub metadata: BTreeMap<String, String>,
-    /// CIDRs allowed to log in; empty allows all.
-    pub cidr_list: Vec<String>,
-    /// CIDRs allowed to use its tokens; empty means the role's setting.
-    pub token_bound_cidrs: Vec<String>,
 }
 
 /// A user of userpass.
@@ -92,8 +67,9 @@ impl Snapshot {
         })
     }
 
-    /// The secret IDs of `role`. Partially deleted ones, which Vault rejects, are omitted.
-    pub fn secret_ids(&self, mount: &Mount, role: &AppRole) -> Items<'_, SecretId> {
+    /// The secret IDs of `role` with their accessors, also expired ones. Partially deleted ones, which Vault rejects,
+    /// are omitted.
+    pub fn secret_ids(&self, mount: &Mount, role: &AppRole) -> Items<'_, (String, SecretId)> {
         or_error(self.secret_ids_of(&mount.folder, role))
     }
 
@@ -117,7 +93,7 @@ impl Snapshot {
         })
     }
 
-    fn secret_ids_of(&self, folder: &str, role: &AppRole) -> Result<Items<'_, SecretId>, Error> {
+    fn secret_ids_of(&self, folder: &str, role: &AppRole) -> Result<Items<'_, (String, SecretId)>, Error> {
         let salt = self.store.text(&format!("{folder}salt"))?.unwrap_or_else(|| Secret::new(String::new()));
         let salted =
             move |text: &str| hex::encode(Sha256::new_with_prefix(salt.expose()).chain_update(text).finalize());
@@ -133,26 +109,28 @@ impl Snapshot {
         let prefix =
             format!("{folder}secret_id{local}/{}/", hex::encode(mac.chain_update(name).finalize().into_bytes()));
         let accessors = format!("{folder}accessor{local}/");
+        let role_key = Hidden::new(role.hmac_key.expose());
 
         Ok(present(self.store.objects(&prefix, move |hmac, stored| {
-            let id = secret_id(hmac, &stored)?;
-            Ok(self.store.spool.get(&format!("{accessors}{}", salted(&id.accessor)))?.map(|_| id))
+            let id = secret_id(hmac, &stored, role_key.clone())?;
+            let accessor = stored.text("secret_id_accessor")?;
+            Ok(self.store.spool.get(&format!("{accessors}{}", salted(&accessor)))?.map(|_| (accessor, id)))
         })))
     }
 }
 
-fn secret_id(name: &str, stored: &Json) -> Result<SecretId, Error> {
+fn secret_id(name: &str, stored: &Json, role_key: Hidden) -> Result<SecretId, Error> {
     let mut hmac = Secret::new([0; 32]);
     hex::decode_to_slice(name, hmac.expose_mut()).map_err(|_| Error::entry("is not named by an HMAC"))?;
 
     let uses = [stored.count("secret_id_num_uses")?, stored.count("SecretIDNumUses")?];
     Ok(SecretId {
-        hmac,
-        accessor: stored.text("secret_id_accessor")?,
-        num_uses: uses.into_iter().filter(|uses| *uses != 0).min().unwrap_or(0),
-        ttl: stored.seconds("secret_id_ttl")?,
-        created: stored.time("creation_time")?,
-        updated: stored.time("last_updated_time")?,
+        role_key,
+        hmac: Hidden::new(hex::encode(hmac.expose())),
+        uses: i64::try_from(uses.into_iter().filter(|uses| *uses != 0).min().unwrap_or(0)).unwrap_or(i64::MAX),
+        ttl_s: stored.seconds("secret_id_ttl")?.cast_signed(),
+        created: stored.time("creation_time")?.unwrap_or_default(),
+        updated: stored.time("last_updated_time")?.unwrap_or_default(),
         expires: stored.time("expiration_time")?,
         metadata: stored.pairs("metadata")?,
         cidr_list: stored.texts("cidr_list")?,

@@ -1,16 +1,17 @@
-//! The TOTP methods of login MFA, and people's keys.
+//! The TOTP methods of login MFA, and people's keys. They serialize to the content of their import items.
 
-use keyward_model::Secret;
+use keyward_api::Hidden;
+use serde::Serialize;
 
 use crate::proto::Message;
-use crate::snapshot::{or_error, present};
+use crate::snapshot::{flattened, present};
 use crate::{Error, Items, Snapshot};
 
 /// Hash functions, in the order of their stored numbers.
 const ALGORITHMS: [&str; 3] = ["SHA1", "SHA256", "SHA512"];
 
 /// The inputs of a code besides key and time.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct TotpParameters {
     /// The hash function, as the API names it.
     pub algorithm: &'static str,
@@ -23,35 +24,40 @@ pub struct TotpParameters {
 }
 
 /// A TOTP method.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct TotpMethod {
     /// The id that enforcements, keys and clients refer to.
+    #[serde(skip)]
     pub id: String,
     /// Its name, or empty.
-    pub name: String,
+    pub method_name: String,
     /// The name in authenticator apps.
     pub issuer: String,
-    /// Those of new keys.
-    pub parameters: TotpParameters,
     /// Bytes of a new key.
     pub key_size: u64,
     /// Pixels of the side of a QR code.
     pub qr_size: u64,
     /// Wrong codes before a lock.
     pub max_validation_attempts: u64,
+    /// Those of new keys.
+    #[serde(flatten)]
+    pub parameters: TotpParameters,
 }
 
 /// The key of one entity for one method.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct TotpKey {
     /// The id of the entity.
+    #[serde(skip)]
     pub entity_id: String,
     /// The id of the method, which may have been deleted.
+    #[serde(skip)]
     pub method_id: String,
-    /// Those that the method had when the key was made.
-    pub parameters: TotpParameters,
     /// In base 32.
-    pub secret: Secret<String>,
+    pub key: Hidden,
+    /// Those that the method had when the key was made.
+    #[serde(flatten)]
+    pub parameters: TotpParameters,
 }
 
 impl Snapshot {
@@ -62,7 +68,7 @@ impl Snapshot {
             let Some(totp) = stored.message(6)? else { return Ok(None) };
             Ok(Some(TotpMethod {
                 id: stored.text(3)?,
-                name: stored.text(2)?,
+                method_name: stored.text(2)?,
                 issuer: totp.text(1)?,
                 parameters: parameters(&totp)?,
                 key_size: totp.number(6)?,
@@ -75,11 +81,7 @@ impl Snapshot {
 
     /// The TOTP keys of all entities.
     pub fn totp_keys(&self) -> Items<'_, TotpKey> {
-        let entities = self.packed("packer/buckets/", |_, entity| self.keys_of(entity));
-        Box::new(
-            entities
-                .flat_map(|keys| or_error(keys.map(|keys| Box::new(keys.into_iter().map(Ok)) as Items<'_, TotpKey>))),
-        )
+        flattened(self.packed("packer/buckets/", |_, entity| self.keys_of(entity)))
     }
 
     /// The entity has the parameters, and an entry of its own has the secret.
@@ -91,8 +93,8 @@ impl Snapshot {
             let method_id = pair.text(1)?;
             let stored =
                 self.store.json(&format!("sys/mfa/totpkeys/{method_id}/{entity_id}"), |stored| stored.secret("key"))?;
-            let secret = stored.flatten().unwrap_or(Secret::new(totp.text(9)?));
-            keys.push(TotpKey { entity_id, method_id, parameters: parameters(&totp)?, secret });
+            let key = stored.flatten().map_or(Hidden::new(totp.text(9)?), Hidden);
+            keys.push(TotpKey { entity_id, method_id, parameters: parameters(&totp)?, key });
         }
         Ok(keys)
     }

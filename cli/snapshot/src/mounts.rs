@@ -2,14 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::import::content::{Lifetimes, Lockout};
 use keyward_model::OrderBy as _;
 
 use crate::Error;
 use crate::json::Json;
 use crate::snapshot::Store;
 
+const LISTS: [&str; 4] = [
+    "audit_non_hmac_request_keys",
+    "audit_non_hmac_response_keys",
+    "passthrough_request_headers",
+    "allowed_response_headers",
+];
+
 /// A secrets engine or an auth method.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Mount {
     /// Mount path with a trailing slash, without `auth/` for an auth method.
     pub path: String,
@@ -39,41 +47,20 @@ pub struct Mount {
 
 /// Settings changed by `tune`. A zero TTL means the server default, which is in the configuration file and not in the
 /// snapshot.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct MountConfig {
-    /// Seconds.
-    pub default_lease_ttl: u64,
-    /// Seconds.
-    pub max_lease_ttl: u64,
+    /// The TTLs of its tokens or leases.
+    pub lifetimes: Lifetimes,
     /// `default-service`, `default-batch`, `service` or `batch`; `default` for a secrets engine.
     pub token_type: &'static str,
     /// `unauth`, `hidden` or empty.
     pub listing_visibility: String,
-    /// Request fields that the audit log does not hash.
-    pub audit_non_hmac_request_keys: Vec<String>,
-    /// Response fields that the audit log does not hash.
-    pub audit_non_hmac_response_keys: Vec<String>,
-    /// Headers that reach the plugin.
-    pub passthrough_request_headers: Vec<String>,
-    /// Headers that the plugin may set.
-    pub allowed_response_headers: Vec<String>,
+    /// The settings for the audit log and for headers, by name.
+    pub lists: BTreeMap<String, Vec<String>>,
     /// `None` if the server's settings apply.
     pub user_lockout: Option<Lockout>,
     /// The stored names of all settings but the lockout that are set, including unknown ones.
     pub names: Vec<String>,
-}
-
-/// User lockout settings. Zero means the server default.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Lockout {
-    /// Number of failed logins that trigger a lockout.
-    pub threshold: u64,
-    /// Seconds.
-    pub duration: u64,
-    /// Seconds after which the failure counter resets.
-    pub counter_reset: u64,
-    /// Whether lockout is disabled.
-    pub disabled: bool,
 }
 
 impl Mount {
@@ -133,15 +120,16 @@ fn mount(prefix: &str, mut entry: Json) -> Result<Option<Mount>, Error> {
         tainted: entry.flag("tainted")?,
         plugin_version: entry.text("running_plugin_version")?,
         config: MountConfig {
-            default_lease_ttl: config.seconds("default_lease_ttl")?,
-            max_lease_ttl: config.seconds("max_lease_ttl")?,
-
+            lifetimes: Lifetimes {
+                default_s: config.seconds("default_lease_ttl")?.cast_signed(),
+                max_s: config.seconds("max_lease_ttl")?.cast_signed(),
+            },
             token_type: config.token_type("token_type")?,
             listing_visibility: config.text("listing_visibility")?,
-            audit_non_hmac_request_keys: config.texts("audit_non_hmac_request_keys")?,
-            audit_non_hmac_response_keys: config.texts("audit_non_hmac_response_keys")?,
-            passthrough_request_headers: config.texts("passthrough_request_headers")?,
-            allowed_response_headers: config.texts("allowed_response_headers")?,
+            lists: LISTS
+                .iter()
+                .map(|name| Ok(((*name).to_owned(), config.texts(name)?)))
+                .collect::<Result<_, Error>>()?,
             user_lockout,
             names: config.names().into_iter().filter(|name| config.is_set(name)).collect(),
         },
@@ -153,9 +141,9 @@ fn mount(prefix: &str, mut entry: Json) -> Result<Option<Mount>, Error> {
 
 fn lockout_of(stored: &Json) -> Result<Lockout, Error> {
     Ok(Lockout {
-        threshold: stored.count("lockout_threshold")?,
-        duration: stored.seconds("lockout_duration")?,
-        counter_reset: stored.seconds("lockout_counter_reset")?,
+        threshold: u32::try_from(stored.count("lockout_threshold")?).unwrap_or(u32::MAX),
+        duration_s: stored.seconds("lockout_duration")?.cast_signed(),
+        reset_s: stored.seconds("lockout_counter_reset")?.cast_signed(),
         disabled: stored.flag("disable_lockout")?,
     })
 }

@@ -195,3 +195,8 @@ pub(crate) fn or_error<'a, T: Send + 'a>(items: Result<Items<'a, T>, Error>) -> 
 pub(crate) fn present<'a, T: 'a>(items: Items<'a, Option<T>>) -> Items<'a, T> {
     Box::new(items.filter_map(Result::transpose))
 }
+
+/// Yields the members of each list.
+pub(crate) fn flattened<'a, T: Send + 'a>(lists: Items<'a, Vec<T>>) -> Items<'a, T> {
+    Box::new(lists.flat_map(|list| or_error(list.map(|list| -> Items<'a, T> { Box::new(list.into_iter().map(Ok)) }))))
+}

@@ -1,6 +1,7 @@
 //! System configuration: policies, quotas, login MFA and audit devices.
 
 use keyward_model::Timestamp;
+use serde::Serialize;
 
 use crate::proto::Message;
 use crate::{Error, Items, Product, Snapshot, SnapshotInfo};
@@ -71,22 +72,23 @@ pub struct Quota {
 }
 
 /// A login MFA enforcement. Logins that match any of the lists need a second factor.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct MfaEnforcement {
     /// Its name.
+    #[serde(skip)]
     pub name: String,
     /// Its id.
     pub id: String,
     /// The methods of which a login needs one.
-    pub method_ids: Vec<String>,
+    pub mfa_method_ids: Vec<String>,
     /// Auth method accessors.
     pub auth_method_accessors: Vec<String>,
     /// Auth method types.
     pub auth_method_types: Vec<String>,
     /// Ids of groups.
-    pub group_ids: Vec<String>,
+    pub identity_group_ids: Vec<String>,
     /// Ids of entities.
-    pub entity_ids: Vec<String>,
+    pub identity_entity_ids: Vec<String>,
 }
 
 impl Snapshot {
@@ -137,11 +139,11 @@ impl Snapshot {
             Ok(MfaEnforcement {
                 name: stored.text(1)?,
                 id: stored.text(8)?,
-                method_ids: stored.texts(3)?,
+                mfa_method_ids: stored.texts(3)?,
                 auth_method_accessors: stored.texts(4)?,
                 auth_method_types: stored.texts(5)?,
-                group_ids: stored.texts(6)?,
-                entity_ids: stored.texts(7)?,
+                identity_group_ids: stored.texts(6)?,
+                identity_entity_ids: stored.texts(7)?,
             })
         })
     }

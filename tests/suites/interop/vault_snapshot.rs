@@ -6,10 +6,9 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use keyward_api::import::content::Author;
 use keyward_model::{Secret, SecretBytes, Timestamp};
-use keyward_snapshot::{
-    Actor, Definition, Error, Items, Lockout, Mount, Product, Seal, Sealed, Snapshot, Token, UnsupportedInput,
-};
+use keyward_snapshot::{Definition, Error, Items, Mount, Product, Seal, Sealed, Snapshot, Token, UnsupportedInput};
 use keyward_tests::client::Client;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::hashicorp::filled::{Filled, PASSWORD, POLICY, fill};
@@ -123,15 +122,17 @@ fn sample_snapshots_match_expectations() {
                 continue;
             }
             for it in all(snapshot.kv2_secrets(mount)) {
-                let versions = it.versions.iter().map(|version| {
+                let versions = it.metadata.versions.iter().map(|version| {
                     let deleted =
                         version.deletion.is_some_and(|at| at <= snapshot.info().taken.unwrap().plus_seconds(1));
-                    let value =
-                        version.value.as_ref().map(|value| if deleted { json!("deleted") } else { object(value) });
+                    let value = it
+                        .values
+                        .get(&version.number)
+                        .map(|value| if deleted { json!("deleted") } else { object(value) });
                     (version.number.to_string(), value.unwrap_or(json!("destroyed")))
                 });
-                let custom = Some(&it.custom_metadata).filter(|custom| !custom.is_empty());
-                found["kv2"][name(it.path)] = json!({ "versions": versions.collect::<Value>(), "current": it.current_version, "custom_metadata": custom });
+                let custom = Some(&it.metadata.custom_metadata).filter(|custom| !custom.is_empty());
+                found["kv2"][name(it.path)] = json!({ "versions": versions.collect::<Value>(), "current": it.metadata.current, "custom_metadata": custom });
             }
         }
         assert!(found["kv1"] == expected["kv1"] && found["kv2"] == expected["kv2"], "{}", directory.display());
@@ -147,9 +148,10 @@ fn sample_snapshots_match_expectations() {
         assert!(!expected["denied"].as_array().unwrap().iter().any(is_stored));
         let (approle, login) = (mount(&snapshot, "approle/"), &expected["log_ins"]["approle"]["body"]);
         let [role] = exactly(snapshot.approles(approle));
-        let [id] = exactly(snapshot.secret_ids(approle, &role));
+        let [(_, id)] = exactly(snapshot.secret_ids(approle, &role));
         assert_eq!(login["role_id"], **role.role_id.expose());
-        assert_eq!(*id.hmac.expose(), hmac(role.hmac_key.expose(), login["secret_id"].as_str().unwrap().as_bytes()));
+        let expected = hmac(role.hmac_key.expose(), login["secret_id"].as_str().unwrap().as_bytes());
+        assert_eq!(id.hmac.expose(), hex::encode(expected));
         let people = snapshot.auth_mounts().iter().find(|mount| mount.kind == "userpass").unwrap();
         assert!(all(snapshot.users(people))[0].bcrypt.expose().starts_with("$2a$"));
         assert!(!all(snapshot.entities()).is_empty() && !all(snapshot.groups()).is_empty());
@@ -196,8 +198,8 @@ fn mounts(snapshot: &Snapshot, api: &mut Client) {
             let read = json!({
                 "type": it.kind, "description": it.description, "uuid": it.uuid, "accessor": it.accessor, "options": it.options, "local": it.local,
                 "config": {
-                    "default_lease_ttl": config.default_lease_ttl, "max_lease_ttl": config.max_lease_ttl, "listing_visibility": config.listing_visibility,
-                    "audit_non_hmac_request_keys": config.audit_non_hmac_request_keys, "token_type": config.token_type.replace("default", ""),
+                    "default_lease_ttl": config.lifetimes.default_s, "max_lease_ttl": config.lifetimes.max_s, "listing_visibility": config.listing_visibility,
+                    "audit_non_hmac_request_keys": config.lists["audit_non_hmac_request_keys"], "token_type": config.token_type.replace("default", ""),
                 },
             });
             let mut from_api = from_api[&it.path].clone();
@@ -206,8 +208,8 @@ fn mounts(snapshot: &Snapshot, api: &mut Client) {
             assert_same(&read, &from_api);
         }
     }
-    let lockout = Lockout { threshold: 7, duration: 600, counter_reset: 300, disabled: false };
-    assert_eq!(mount(snapshot, "people/").config.user_lockout, Some(lockout));
+    let lockout = json!({ "threshold": 7, "duration_s": 600, "reset_s": 300, "disabled": false });
+    assert_eq!(json!(mount(snapshot, "people/").config.user_lockout), lockout);
     assert_eq!(snapshot.entries(mount(snapshot, "old/")).unwrap(), 2);
     let others = snapshot.mounts().iter().filter(|mount| !mount.is_builtin() && mount.kv_version().is_none());
     assert_eq!(others.map(|mount| &mount.path).collect::<Vec<_>>(), ["pki/", "signer/", "ssh/"]);
@@ -220,8 +222,9 @@ fn secrets(snapshot: &Snapshot, api: &mut Client) {
     let config = snapshot.kv2_config(mount(snapshot, "team/kv/")).unwrap();
     assert_eq!((config.max_versions, config.cas_required, config.delete_version_after), (7, true, 3_600_000));
 
-    let who = |who: &Option<Actor>| {
-        json!(who.as_ref().map(|it| json!({ "actor": it.actor, "operation": it.operation, "entity_id": it.entity_id, "client_id": it.client_id })))
+    let who = |who: &Option<Author>, from_api: &Value| {
+        let client = if is_empty(&from_api["entity_id"]) { "client_id" } else { "entity_id" };
+        json!(who.as_ref().map(|it| json!({ "actor": it.actor, "operation": it.operation, client: it.client })))
     };
     for (mount, count) in [(mount(snapshot, "secret/"), 4), (mount(snapshot, "team/kv/"), 1)] {
         let secrets = all(snapshot.kv2_secrets(mount));
@@ -229,23 +232,25 @@ fn secrets(snapshot: &Snapshot, api: &mut Client) {
         for it in secrets {
             let path = utf8_percent_encode(&it.path, NON_ALPHANUMERIC).to_string().replace("%2F", "/");
             let from_api = data(api, &format!("{}metadata/{path}", mount.path));
+            let stored = &it.metadata;
             let read = json!({
-                "current_version": it.current_version, "oldest_version": it.oldest_version, "created_time": time(it.created),
-                "updated_time": time(it.updated), "max_versions": it.max_versions, "cas_required": it.cas_required,
-                "custom_metadata": it.custom_metadata, "last_updated_by": who(&it.last_updated_by),
+                "current_version": stored.current, "oldest_version": stored.oldest, "created_time": stored.created.rfc3339(),
+                "updated_time": stored.updated.rfc3339(), "max_versions": stored.settings.max_versions, "cas_required": stored.settings.cas_required,
+                "custom_metadata": stored.custom_metadata, "last_updated_by": who(&stored.updated_by, &from_api["last_updated_by"]),
             });
             assert_same(&read, &from_api);
-            assert_eq!(it.delete_version_after, if it.path == "app/few" { 1_800_000 } else { 0 });
-            assert_eq!(it.versions.len(), from_api["versions"].as_object().unwrap().len());
-            for version in &it.versions {
+            assert_eq!(stored.settings.delete_version_after, if it.path == "app/few" { 1_800_000 } else { 0 });
+            assert_eq!(stored.versions.len(), from_api["versions"].as_object().unwrap().len());
+            for version in &stored.versions {
+                let shown = &from_api["versions"][version.number.to_string()];
                 let read = json!({
-                    "created_time": time(version.created), "deletion_time": time(version.deletion), "destroyed": version.destroyed,
-                    "created_by": who(&version.created_by), "deleted_by": who(&version.deleted_by),
+                    "created_time": version.created.rfc3339(), "deletion_time": time(version.deletion), "destroyed": version.destroyed,
+                    "created_by": who(&version.created_by, &shown["created_by"]), "deleted_by": who(&version.deleted_by, &shown["deleted_by"]),
                 });
-                assert_same(&read, &from_api["versions"][version.number.to_string()]);
+                assert_same(&read, shown);
                 write(api, &format!("{}undelete/{path}", mount.path), &json!({ "versions": [version.number] }));
                 let from_api = api.get(&format!("{}data/{path}?version={}", mount.path, version.number)).json();
-                assert_eq!(json!(version.value.as_ref().map(object)), from_api["data"]["data"]);
+                assert_eq!(json!(it.values.get(&version.number).map(object)), from_api["data"]["data"]);
             }
         }
     }
@@ -325,14 +330,14 @@ fn credentials(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
     let approle = mount(snapshot, "approle/");
     let [local, open, web] = exactly(snapshot.approles(approle));
     assert_eq!([&local, &open].map(|role| all(snapshot.secret_ids(approle, role)).len()), [1, 0]);
-    let [id] = exactly(snapshot.secret_ids(approle, &web));
+    let [(accessor, id)] = exactly(snapshot.secret_ids(approle, &web));
     assert_eq!(
-        (web.role_id.expose(), *id.hmac.expose()),
-        (&filled.role_id, hmac(web.hmac_key.expose(), filled.secret_id.as_bytes()))
+        (web.role_id.expose(), id.hmac.expose()),
+        (&filled.role_id, &*hex::encode(hmac(web.hmac_key.expose(), filled.secret_id.as_bytes())))
     );
     let read = json!({
-        "secret_id_accessor": id.accessor, "secret_id_num_uses": id.num_uses, "secret_id_ttl": id.ttl, "creation_time": time(id.created),
-        "last_updated_time": time(id.updated), "expiration_time": time(id.expires), "metadata": id.metadata, "cidr_list": id.cidr_list,
+        "secret_id_accessor": accessor, "secret_id_num_uses": id.uses, "secret_id_ttl": id.ttl_s, "creation_time": id.created.rfc3339(),
+        "last_updated_time": id.updated.rfc3339(), "expiration_time": time(id.expires), "metadata": id.metadata, "cidr_list": id.cidr_list,
         "token_bound_cidrs": id.token_bound_cidrs,
     });
     assert_same(
@@ -363,16 +368,18 @@ fn identities(snapshot: &Snapshot, api: &mut Client) {
     assert_eq!(entities.len(), 5);
     for it in entities {
         let from_api = data(api, &format!("identity/entity/id/{}", it.id));
-        let read = json!({ "name": it.name, "metadata": it.metadata, "policies": it.policies, "disabled": it.disabled, "creation_time": time(it.created) });
+        let own = it.content;
+        let read = json!({ "name": own.name, "metadata": own.metadata, "policies": own.policies, "disabled": own.disabled, "creation_time": own.created.rfc3339() });
         assert_same(&read, &from_api);
-        assert_eq!(it.aliases.len(), from_api["aliases"].as_array().unwrap().len(), "{}", it.name);
+        assert_eq!(it.aliases.len(), from_api["aliases"].as_array().unwrap().len(), "{}", own.name);
         it.aliases.iter().for_each(|one| assert_same(&alias(one), &from_api["aliases"][0]));
     }
     for it in exactly::<_, 3>(snapshot.groups()) {
+        let own = it.content;
         let read = json!({
-            "name": it.name, "type": if it.external { "external" } else { "internal" }, "policies": it.policies, "metadata": it.metadata,
+            "name": own.name, "type": if own.external { "external" } else { "internal" }, "policies": own.policies, "metadata": own.metadata,
             "parent_group_ids": it.parent_group_ids, "member_entity_ids": it.member_entity_ids, "alias": it.alias.as_ref().map(alias),
-            "creation_time": time(it.created),
+            "creation_time": own.created.rfc3339(),
         });
         assert_same(&read, &data(api, &format!("identity/group/id/{}", it.id)));
     }

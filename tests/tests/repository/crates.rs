@@ -42,7 +42,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "server/integrations/providers",
         &["common/platform", "common/dotenv", "server/kv", "server/integrations/outbound"],
     ),
-    ("cli/snapshot", &["crypto"]),
+    ("cli/snapshot", &["common/api", "crypto"]),
     ("cli/vault-config", &["common/wire"]),
     ("server/state", &["crypto", "raft"]),
     ("server/node", &["server/audit", "server/integrations/kms", "server/integrations/outbound"]),

@@ -20,16 +20,9 @@ impl Reader<'_> {
         self.identity_tokens(sink)?;
         let mut known = HashSet::new();
         for entity in self.snapshot.entities() {
-            let entity = entity?;
-            let content = content::Entity {
-                name: entity.name,
-                policies: self.assigned_policies(&entity.policies),
-                metadata: entity.metadata,
-                disabled: entity.disabled,
-                created: entity.created.unwrap_or_default(),
-                merged: entity.merged_entity_ids,
-            };
-            sink(ImportItem::new(format!("identity/entity/id/{}", entity.id), &content))?;
+            let mut entity = entity?;
+            entity.content.policies = self.assigned_policies(&entity.content.policies);
+            sink(ImportItem::new(format!("identity/entity/id/{}", entity.id), &entity.content))?;
 
             for alias in &entity.aliases {
                 let name = format!("identity/entity-alias/id/{}", alias.id);
@@ -46,8 +39,8 @@ impl Reader<'_> {
             known.insert(entity.id);
         }
 
-        let groups = self.snapshot.groups().collect::<Result<Vec<_>, _>>()?;
-        for group in &groups {
+        let mut groups = self.snapshot.groups().collect::<Result<Vec<_>, _>>()?;
+        for group in &mut groups {
             sink(self.group(group))?;
             known.insert(group.id.clone());
         }
@@ -65,19 +58,13 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn group(&self, group: &Group) -> ImportItem {
+    fn group(&self, group: &mut Group) -> ImportItem {
         let alias = group.alias.as_ref().and_then(|alias| Some((alias.id.clone(), self.alias(&group.id, alias)?)));
         let note = (group.alias.is_some() && alias.is_none())
             .then(|| format!("{NO_METHOD}, so logins do not change its members"));
-        let content = content::Group {
-            name: group.name.clone(),
-            external: group.external,
-            policies: self.assigned_policies(&group.policies),
-            metadata: group.metadata.clone(),
-            alias,
-            created: group.created.unwrap_or_default(),
-        };
-        ImportItem::new(format!("identity/group/id/{}", group.id), &content).with_note(note)
+        group.content.alias = alias;
+        group.content.policies = self.assigned_policies(&group.content.policies);
+        ImportItem::new(format!("identity/group/id/{}", group.id), &group.content).with_note(note)
     }
 
     /// Converts an alias. Returns `None` if its auth method is not imported.

@@ -1,7 +1,5 @@
 //! The issuer, keys and roles of identity tokens.
 
-use keyward_api::import::{Hidden, content};
-use keyward_snapshot::{Jwk, SigningKey};
 use serde_json::Value;
 
 use super::{Reader, Sink};
@@ -24,10 +22,10 @@ impl Reader<'_> {
         }
 
         for key in self.snapshot.signing_keys() {
-            let key = key?;
+            let (name, key) = key?;
             // Every Vault has this key, and so does Keyward.
-            if key.name != "default" || roles.iter().any(|(_, role)| role["key"] == "default") {
-                sink(key_item(key))?;
+            if name != "default" || roles.iter().any(|(_, role)| role["key"] == "default") {
+                sink(ImportItem::new(format!("identity/oidc/key/{name}"), &key))?;
             }
         }
 
@@ -40,19 +38,4 @@ impl Reader<'_> {
 
         Ok(())
     }
-}
-
-fn key_item(key: SigningKey) -> ImportItem {
-    let hidden = |jwk: Jwk| -> content::Jwk { jwk.into_iter().map(|(name, value)| (name, Hidden(value))).collect() };
-    let content = content::SigningKey {
-        algorithm: key.algorithm,
-        allowed_client_ids: key.allowed_client_ids,
-        rotation_period_s: key.rotation_period,
-        verification_ttl_s: key.verification_ttl,
-        next_rotation: key.next_rotation,
-        current: hidden(key.current),
-        next: hidden(key.next),
-        retired: key.retired.into_iter().map(|(jwk, until)| (hidden(jwk), until)).collect(),
-    };
-    ImportItem::new(format!("identity/oidc/key/{}", key.name), &content)
 }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use keyward_api::import::Hidden;
-use keyward_api::import::content::{ROLE_KEY, SecretId};
-use keyward_snapshot::{AppRole, Definition, Mount};
+use keyward_api::import::content::ROLE_KEY;
+use keyward_snapshot::{Definition, Mount};
 use serde_json::Value;
 
-use super::{Reader, Sink, or_unreadable, signed};
+use super::{Reader, Sink, or_unreadable};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
 
@@ -89,31 +88,18 @@ impl Reader<'_> {
 
             let Some(role) = read else { continue };
             for secret in self.snapshot.secret_ids(mount, &role) {
-                sink(or_unreadable(secret, |secret| Ok(self.secret_id(&role, secret)))?)?;
+                sink(or_unreadable(secret, |(accessor, secret)| {
+                    let name = format!("secret-id/{}/{accessor}", role.name);
+                    let is_expired = secret.expires.is_some_and(|end| end <= self.now);
+                    Ok(if is_expired {
+                        ImportItem::with_state(name, State::Expired)
+                    } else {
+                        ImportItem::new(name, &secret)
+                    })
+                })?)?;
             }
         }
         Ok(())
-    }
-
-    fn secret_id(&self, role: &AppRole, secret: keyward_snapshot::SecretId) -> ImportItem {
-        let name = format!("secret-id/{}/{}", role.name, secret.accessor);
-        if secret.expires.is_some_and(|end| end <= self.now) {
-            return ImportItem::with_state(name, State::Expired);
-        }
-
-        let content = SecretId {
-            role_key: Hidden::new(role.hmac_key.expose()),
-            hmac: Hidden::new(hex::encode(secret.hmac.expose())),
-            created: secret.created.unwrap_or_default(),
-            updated: secret.updated.unwrap_or_default(),
-            expires: secret.expires,
-            ttl_s: signed(secret.ttl),
-            uses: signed(secret.num_uses),
-            metadata: secret.metadata,
-            cidr_list: secret.cidr_list,
-            token_bound_cidrs: secret.token_bound_cidrs,
-        };
-        ImportItem::new(name, &content)
     }
 
     /// Builds an item from the parameters of a write, adding `extra` and mapping policy names to the target.

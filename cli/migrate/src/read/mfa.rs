@@ -2,9 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use keyward_snapshot::TotpParameters;
-use serde_json::{Value, json};
-
 use super::{Reader, Sink};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
@@ -21,44 +18,27 @@ impl Reader<'_> {
         let mut methods = BTreeSet::new();
         for method in self.snapshot.totp_methods() {
             let method = method?;
-            let content = json!({
-                "method_name": method.name, "issuer": method.issuer, "key_size": method.key_size,
-                "qr_size": method.qr_size, "max_validation_attempts": method.max_validation_attempts,
-            });
-            sink(item(format!("identity/mfa/method/totp/{}", method.id), content, method.parameters))?;
+            sink(ImportItem::new(format!("identity/mfa/method/totp/{}", method.id), &method))?;
             methods.insert(method.id);
         }
 
         for key in self.snapshot.totp_keys() {
             let key = key?;
             if methods.contains(&key.method_id) {
-                let name = format!("identity/mfa/key/{}/{}", key.entity_id, key.method_id);
-                sink(item(name, json!({ "key": key.secret.expose() }), key.parameters))?;
+                sink(ImportItem::new(format!("identity/mfa/key/{}/{}", key.entity_id, key.method_id), &key))?;
             }
         }
 
         for found in self.snapshot.mfa_enforcements() {
             let found = found?;
             let name = format!("identity/mfa/login-enforcement/{}", found.name);
-            let content = json!({
-                "id": found.id, "mfa_method_ids": found.method_ids,
-                "auth_method_accessors": found.auth_method_accessors, "auth_method_types": found.auth_method_types,
-                "identity_group_ids": found.group_ids, "identity_entity_ids": found.entity_ids,
-            });
-
             sink(if self.options.without_mfa {
                 ImportItem::with_state(name, State::Skipped(LEFT_OUT.into()))
             } else {
-                ImportItem::new(name, &content).with_note(Some(ENROLMENT.into()))
+                ImportItem::new(name, &found).with_note(Some(ENROLMENT.into()))
             })?;
         }
 
         Ok(())
     }
-}
-
-fn item(name: String, mut content: Value, parameters: TotpParameters) -> ImportItem {
-    (content["algorithm"], content["digits"]) = (parameters.algorithm.into(), parameters.digits.into());
-    (content["period"], content["skew"]) = (parameters.period.into(), parameters.skew.into());
-    ImportItem::with_state(name, State::Send { content, values: Vec::new(), note: None })
 }

@@ -38,30 +38,8 @@ pub(crate) struct Open {
     dry_run: bool,
     #[command(flatten)]
     force: Force,
-    /// Import a mount at another path and rewrite the policies: secret=vault-secret, auth/approle=auth/vault-approle
-    #[arg(long, value_name = "OLD=NEW")]
-    mount: Vec<String>,
-    /// Rename a policy, also in roles, users and tokens; NAME=NAME uses the existing policy
-    #[arg(long, value_name = "OLD=NEW")]
-    policy: Vec<String>,
-    /// Overwrite local changes at this path, or below it if it ends in `/`
-    #[arg(long, value_name = "PATH")]
-    replace: Vec<String>,
-    /// Also import root tokens; requires a root token
-    #[arg(long)]
-    root_tokens: bool,
-    /// Import no login enforcements, so that no login is asked for a second factor
-    #[arg(long)]
-    without_mfa: bool,
-    /// Import only the root namespace of an OpenBao that has others
-    #[arg(long)]
-    without_namespaces: bool,
-    /// Continue even if some policies, entities, groups or revocation lists cannot be imported
-    #[arg(long)]
-    partial: bool,
-    /// Continue even if a later snapshot of this Vault was imported; its changes are reverted
-    #[arg(long)]
-    older: bool,
+    #[command(flatten)]
+    options: Options,
     /// The output of `vault operator raft snapshot save`, or the directory of a stopped Vault with `file` storage
     file: PathBuf,
     #[command(flatten)]
@@ -93,18 +71,8 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
 
     let snapshot = unlock::open(session, open)?;
-    let options = Options {
-        mount: open.mount.clone(),
-        policy: open.policy.clone(),
-        replace: open.replace.clone(),
-        root_tokens: open.root_tokens,
-        without_mfa: open.without_mfa,
-        without_namespaces: open.without_namespaces,
-        partial: open.partial,
-        older: open.older,
-    };
     let (mut import, planned) =
-        Import::plan((!is_uninitialized).then_some(client), &snapshot, &options, session, prompt_for_name)?;
+        Import::plan((!is_uninitialized).then_some(client), &snapshot, &open.options, session, prompt_for_name)?;
 
     let is_table = session.output.is_for_person();
     if is_table {
