@@ -235,7 +235,7 @@ impl Configure {
 
 fn size(text: &str) -> Result<u64, String> {
     let size = serde_json::from_value::<ByteSize>(json!(text));
-    size.map(u64::from).map_err(|_| "a whole number of bytes, or one with a unit such as MiB or GB".to_owned())
+    size.map(|size| size.0).map_err(|_| "a whole number of bytes, or one with a unit such as MiB or GB".to_owned())
 }
 
 /// A slash would address another endpoint. Vault writes namespaces with one at the end.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A number of bytes: `1048576`, `"20GiB"` or `"500 MB"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Written", into = "u64")]
+#[serde(try_from = "Written")]
 pub struct ByteSize(pub u64);
 
 /// A length of time: `86400`, `"400d"` or `"36h"`.
@@ -49,12 +49,6 @@ impl TryFrom<Written> for ByteSize {
 
         // TOML has no larger integers.
         bytes.filter(|bytes| i64::try_from(*bytes).is_ok()).map(Self).ok_or(INVALID)
-    }
-}
-
-impl From<ByteSize> for u64 {
-    fn from(size: ByteSize) -> Self {
-        size.0
     }
 }
 

@@ -14,6 +14,7 @@ use super::StreamPosition;
 const TAIL_BYTES: u64 = 256 << 10;
 
 /// A file or standard output, with its write buffer.
+#[derive(Default)]
 pub(super) struct Target {
     /// `None`: standard output.
     path: Option<PathBuf>,
@@ -33,15 +34,7 @@ impl Target {
     pub(super) fn new(path: &Path) -> Self {
         let path = (path != Path::new(Audit::STDOUT)).then(|| path.to_path_buf());
         // Log shippers are often in the file's group.
-        Self {
-            path,
-            file: None,
-            mode: 0o640,
-            forces_mode: false,
-            lines: Vec::new(),
-            written: 0,
-            partial_line: Vec::new(),
-        }
+        Self { path, mode: 0o640, ..Self::default() }
     }
 
     /// Applies the `mode` of a device, whose default is Vault's.
