@@ -57,6 +57,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// The value of the first detail with this name.
+    pub fn detail(&self, name: &str) -> Option<&str> {
+        self.details.iter().find(|it| it.name == name).map(|it| it.value.as_str())
+    }
+
     /// The summary for people. That of an identity note begins with the requester.
     pub fn short_summary(&self) -> String {
         let action = self.summary.strip_prefix(&self.requester.name);

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The active rules.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ActivePolicies {
     /// `pv_…`
@@ -17,7 +17,7 @@ pub struct ActivePolicies {
 }
 
 /// An active document without its text.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ActiveDocument {
     pub name: String,
@@ -51,7 +51,7 @@ pub struct PolicyDocument {
 }
 
 /// A version of the rules.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyVersion {
     pub version: String,
@@ -64,7 +64,7 @@ pub struct PolicyVersion {
 }
 
 /// A version in a list.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ListedPolicyVersion {
     #[serde(flatten)]
@@ -74,7 +74,7 @@ pub struct ListedPolicyVersion {
 }
 
 /// A page of versions.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyVersionPage {
     pub versions: Vec<ListedPolicyVersion>,
@@ -83,7 +83,7 @@ pub struct PolicyVersionPage {
 }
 
 /// A version with its changes.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyVersionDetail {
     #[serde(flatten)]
@@ -92,7 +92,7 @@ pub struct PolicyVersionDetail {
 }
 
 /// A document before and after a version.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ChangedDocument {
     pub name: String,

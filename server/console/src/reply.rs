@@ -124,6 +124,10 @@ impl Page {
         self
     }
 
+    pub(crate) fn action_if(self, is_offered: bool, label: &'static str, link: Link) -> Self {
+        if is_offered { self.action(label, link) } else { self }
+    }
+
     pub(crate) fn command(mut self, command: Command) -> Self {
         self.commands.push(command);
         self

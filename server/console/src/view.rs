@@ -10,7 +10,7 @@ use keyward_model::text::{printable, quoted};
 use crate::call::{PATH, push_parameter};
 
 /// A link to a page. It is relative, so that it works below any path prefix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Link(String);
 
 impl Link {
@@ -113,7 +113,7 @@ impl Time {
 impl Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(at) = self.at else { return f.write_str("<span class=\"muted\">–</span>") };
-        let text = Timestamp(0).plus_seconds(at.seconds()).rfc3339();
+        let text = at.rfc3339_seconds();
         let relative = if self.is_relative { " data-relative" } else { "" };
         write!(f, "<time datetime=\"{text}\" title=\"{text}\"{relative}>{text}</time>")
     }

@@ -8,15 +8,11 @@ use keyward_api::audit::AuditKey;
 use super::Session;
 use crate::error::CliError;
 
-/// Returns the given directories, or else the one that the server reports.
+/// Returns the directory that the server reports.
 ///
 /// # Errors
 /// The request fails, or the server is on another machine.
-pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
-    if !named.is_empty() {
-        return Ok(named.to_vec());
-    }
-
+pub(super) fn folder(session: &mut Session) -> Result<PathBuf, CliError> {
     let advice = "specify a directory with audit files: -from=PATH";
     let response = match session.client()?.get("sys/audit-key", &[]) {
         Ok(response) => response,
@@ -39,7 +35,7 @@ pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<Pa
         ))),
         Ok(true) | Err(_) => {
             note_other_nodes(session, members);
-            Ok(vec![folder])
+            Ok(folder)
         }
     }
 }

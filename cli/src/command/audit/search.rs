@@ -226,7 +226,7 @@ fn search_files(
     Ok(damaged == 0 && !is_file_gone)
 }
 
-fn damage(path: &Path, at: u64) -> String {
+pub(super) fn damage(path: &Path, at: u64) -> String {
     format!("{} at byte {at}: not a valid record; run `keyward audit verify` for details", path.display())
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use keyward_audit::follow::{Follower, Next, streams};
 
+use super::search::damage;
 use super::{Session, location};
 use crate::error::CliError;
 
@@ -42,12 +43,11 @@ pub(crate) struct Tail {
 /// # Errors
 /// The files cannot be found or read, or the output not written.
 pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliError> {
-    let named: Vec<PathBuf> = arguments.from.iter().cloned().collect();
-    let folders = location::folders(session, &named)?;
+    let folders = [arguments.from.clone().map_or_else(|| location::folder(session), Ok)?];
     location::check(&folders)?;
 
     let failed = |error| location::unreadable(&folders, &error);
-    let Some(folder) = folders.first() else { return Ok(()) };
+    let [folder] = &folders;
     let stream = match &arguments.stream {
         Some(stream) => stream.clone(),
         None => newest(&streams(folder).map_err(failed)?, folder)?,
@@ -68,12 +68,7 @@ pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliErro
                     .output
                     .hint(&format!("records {first} to {last} are not here: their file was removed or moved"));
             }
-            Next::Damaged(path, at) => {
-                let path = path.display();
-                session
-                    .output
-                    .hint(&format!("{path} at byte {at}: not a valid record; run `keyward audit verify` for details"));
-            }
+            Next::Damaged(path, at) => session.output.hint(&damage(&path, at)),
             Next::Nothing => ended = true,
         }
 

@@ -19,16 +19,23 @@ pub struct Page {
     pub beginnings: Vec<Remark>,
     /// When a member was last removed, with its files.
     pub member_removed: Option<String>,
-    missing: Vec<Remark>,
-    damaged: Vec<Remark>,
+    /// When the cluster was last restored from a backup.
+    pub restored: Option<String>,
+    /// The members that were not searched.
+    pub missing: Vec<Remark>,
+    /// The members whose files have damaged lines.
+    pub damaged: Vec<Remark>,
     #[serde(default)]
     archive_failed: bool,
-    writes_lost_until: Option<String>,
+    /// The time until which some writes are in no file.
+    pub writes_lost_until: Option<String>,
 }
 
 /// A record that was found.
 #[derive(Debug, Deserialize)]
 pub struct Hit {
+    /// The member that recorded it.
+    pub member: Option<String>,
     /// The record, as it is stored.
     pub record: Value,
 }
@@ -36,7 +43,10 @@ pub struct Hit {
 /// A remark about the files of a member.
 #[derive(Debug, Deserialize)]
 pub struct Remark {
-    name: Option<String>,
+    /// `None` for a former member.
+    pub name: Option<String>,
+    #[serde(default)]
+    cause: String,
     /// For a beginning: the time of the first record.
     #[serde(default)]
     pub time: String,
@@ -46,6 +56,15 @@ impl Remark {
     /// The member's name.
     pub fn member(&self) -> &str {
         self.name.as_deref().filter(|name| !name.is_empty()).unwrap_or("a node")
+    }
+
+    /// Why a missing member was not searched, as words that follow its name.
+    pub fn why(&self) -> &'static str {
+        match self.cause.as_str() {
+            "busy" => "was busy with other searches",
+            "unreadable" => "cannot read its audit files",
+            _ => "did not answer",
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The inbox of requests that need a second person.
 
 mod break_glass;
-mod wording;
+pub(super) mod wording;
 
 use std::collections::BTreeSet;
 
@@ -66,10 +66,7 @@ struct RequestDetailPage<'a> {
 impl RequestDetailPage<'_> {
     /// The secret or folder of borrowed access that is in force.
     fn borrowed_path(&self) -> Option<&str> {
-        if self.request.kind != "borrow" || self.request.state != "active" {
-            return None;
-        }
-        self.request.details.iter().find(|detail| detail.name == "path").map(|detail| detail.value.as_str())
+        self.request.detail("path").filter(|_| self.request.kind == "borrow" && self.request.state == "active")
     }
 }
 

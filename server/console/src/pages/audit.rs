@@ -8,7 +8,6 @@ mod records;
 mod scan;
 
 use askama::Template;
-use serde::Deserialize;
 
 use self::filters::{ACTIONS, Filters, PERIODS};
 use crate::context::Context;
@@ -35,27 +34,6 @@ struct Search<'a> {
     may_search: bool,
     may_check: bool,
     has_cluster: bool,
-}
-
-/// A member that did not answer.
-#[derive(Deserialize)]
-struct Missing {
-    name: Option<String>,
-    cause: String,
-}
-
-impl Missing {
-    fn name(&self) -> &str {
-        member_name(self.name.as_deref())
-    }
-
-    fn why(&self) -> &'static str {
-        match self.cause.as_str() {
-            "busy" => "was busy with other searches",
-            "unreadable" => "cannot read its audit files",
-            _ => "did not answer",
-        }
-    }
 }
 
 fn member_name(name: Option<&str>) -> &str {

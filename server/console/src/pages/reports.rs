@@ -137,9 +137,6 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
 
     let mut total = summary.total;
     let mut warnings = summary.gaps.clone();
-    if summary.incomplete && warnings.is_empty() {
-        warnings.push("some counts may be missing".to_owned());
-    }
 
     if is_filtered {
         if next.is_some() {

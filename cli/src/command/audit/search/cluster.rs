@@ -30,12 +30,11 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
     let mut oldest = filter.until.map(Timestamp::rfc3339);
 
     loop {
-        let response = client.post(PATH, &query)?;
-        if let Some(time) = response.body["data"]["restored"].as_str() {
+        let page: Page = client.post(PATH, &query)?.parse_data()?;
+        if let Some(time) = &page.restored {
             notes.insert(format!("the cluster was restored at {time}, and a backup has no audit log"));
         }
 
-        let page: Page = response.parse_data()?;
         failures.extend(page.failures());
         notes.extend(limits(&page, filter));
         oldest = page.records.last().and_then(|hit| hit.record["ts"].as_str()).map(str::to_owned).or(oldest);

@@ -100,25 +100,15 @@ fn cell(text: &str) -> String {
 /// Renders the record as one line of JSON, with the names of its references under `resolved`.
 pub(super) fn json(record: &Value, names: &Names) -> String {
     let mut record = record.clone();
-    let mut resolved = json!({});
-    if let Some(uri) = names.known.resource(&record) {
-        resolved["uri"] = json!(uri);
-    }
-    if let Some(object) = names.known.object(&record) {
-        resolved["object"] = json!(object);
-    }
-    if let Some(summary) = names.known.summary(&record) {
-        resolved["summary"] = json!(summary);
-    }
-    if let Some(pod) = names.known.pod(&record) {
-        resolved["pod"] = json!(pod);
-    }
-
-    if let Some(token) = names.known.token(&record) {
-        resolved["accessor"] = json!(token.accessor);
-        resolved["display_name"] = json!(token.display_name);
-    }
-
-    record["resolved"] = resolved;
+    let token = names.known.token(&record);
+    let resolved = [
+        ("uri", json!(names.known.resource(&record))),
+        ("object", json!(names.known.object(&record))),
+        ("summary", json!(names.known.summary(&record))),
+        ("pod", json!(names.known.pod(&record))),
+        ("accessor", json!(token.map(|token| &token.accessor))),
+        ("display_name", json!(token.map(|token| &token.display_name))),
+    ];
+    record["resolved"] = resolved.into_iter().filter(|(_, value)| !value.is_null()).collect();
     format!("{record}\n")
 }

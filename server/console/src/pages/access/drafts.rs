@@ -23,45 +23,24 @@ pub(super) fn call(id: &str, step: &str, body: Value) -> Call {
     Call::post("policies/drafts").segment(id).path(step).body(body)
 }
 
-pub(super) async fn read(context: &Context, id: &str) -> Result<Value, Failure> {
-    context.send(Call::get("policies/drafts").segment(id)).await
+async fn read(context: &Context, id: &str) -> Result<Draft, Failure> {
+    context.decode(Call::get("policies/drafts").segment(id)).await
 }
 
-/// A draft in a list.
-pub(super) struct Summary {
-    pub(super) id: String,
-    pub(super) documents: String,
-    pub(super) state: String,
-    pub(super) tone: &'static str,
-    pub(super) by: String,
-    pub(super) created: Time,
+/// The draft that a form edits, or an empty one.
+pub(super) async fn edited(context: &Context) -> Result<Draft, Failure> {
+    if context.param("draft").is_empty() { Ok(Draft::default()) } else { read(context, context.param("draft")).await }
 }
 
-impl Summary {
-    pub(super) fn of(draft: &Value) -> Self {
-        let names: Vec<_> = items(&draft["changes"]).map(|change| text(&change["name"])).collect();
-        let state = text(&draft["state"]);
-        let tone = match state.as_str() {
-            "in_review" => "warn",
-            "approved" | "active" => "ok",
-            "rejected" => "bad",
-            _ => "",
-        };
-
-        let id = text(&draft["id"]);
-        let by = text(&draft["by"]);
-        let created = Time::relative(&text(&draft["created"]));
-        Self { id, documents: names.join(", "), state: state.replace('_', " "), tone, by, created }
-    }
+/// The names of the documents that a draft changes.
+pub(super) fn documents(draft: &Draft) -> String {
+    items(&draft.changes).map(|change| text(&change["name"])).collect::<Vec<_>>().join(", ")
 }
 
 #[derive(Template)]
 #[template(path = "access/rule_draft.html")]
 struct Details {
-    summary: Summary,
     draft: Draft,
-    reason: String,
-    rejection: String,
     is_open: bool,
     /// Another version came into force after it was written.
     is_outdated: bool,
@@ -72,14 +51,13 @@ struct Details {
 
 pub(super) async fn show(context: &Context) -> Outcome {
     let id = context.param("id");
-    let body = read(context, id).await?;
-    let draft: Draft = keyward_api::parse(&body)?;
+    let draft = read(context, id).await?;
     let is_open = matches!(draft.state.as_str(), "draft" | "in_review" | "approved");
-    let active = context.send(Call::get("policies/active")).await?;
+    let active = rules::active(context).await?;
 
     let mut documents = Vec::new();
     if is_open {
-        for change in items(&body["changes"]).take(ROWS).collect::<Vec<_>>() {
+        for change in items(&draft.changes).take(ROWS).collect::<Vec<_>>() {
             let name = text(&change["name"]);
             let before = rules::read(context, &name).await?.unwrap_or_default();
             documents.push((name, difference(&before, &text(&change["text"]))));
@@ -87,13 +65,10 @@ pub(super) async fn show(context: &Context) -> Outcome {
     }
 
     let details = Details {
-        summary: Summary::of(&body),
-        reason: text(&body["reason"]),
-        rejection: text(&body["rejection"]["reason"]),
         is_open,
-        is_outdated: is_open && body["base_version"] != active["version"],
+        is_outdated: is_open && draft.base_version != active.version,
         may_change: rules::rights(context).await.1,
-        documents_omitted: items(&body["changes"]).count().saturating_sub(ROWS),
+        documents_omitted: items(&draft.changes).count().saturating_sub(ROWS),
         documents,
         draft,
     };
@@ -102,12 +77,8 @@ pub(super) async fn show(context: &Context) -> Outcome {
     Ok(if is_open { page.command(Command::new("authz policy replay").arg(id)) } else { page }.reply())
 }
 
-pub(super) fn content(draft: &Value) -> DraftRequest {
-    DraftRequest {
-        changes: draft["changes"].clone(),
-        tests: items(&draft["tests"]).cloned().collect(),
-        base_version: None,
-    }
+pub(super) fn content(draft: Draft) -> DraftRequest {
+    DraftRequest { changes: draft.changes, tests: draft.tests, base_version: None }
 }
 
 #[derive(Template)]
@@ -117,7 +88,7 @@ struct Effects {
 }
 
 pub(super) async fn effects(context: &Context) -> Outcome {
-    let content = content(&read(context, context.param("id")).await?);
+    let content = content(read(context, context.param("id")).await?);
     Reply::fragment(&Effects { verdict: Verdict::ask(context, &content).await? })
 }
 
@@ -136,7 +107,7 @@ pub(super) async fn replay(context: &Context) -> Outcome {
 pub(super) async fn step(context: &Context) -> Outcome {
     let id = context.param("id");
     let draft = read(context, id).await?;
-    if draft["content_sha256"] != context.param("sha256") {
+    if draft.content_sha256 != context.param("sha256") {
         return Err(Failure::invalid(
             "The draft was edited after you opened it. Nothing was changed: reload the page.",
         ));
@@ -148,8 +119,8 @@ pub(super) async fn step(context: &Context) -> Outcome {
             Ok(Reply::done(Link::to("rules"), "The draft is withdrawn."))
         }
         "update" => {
-            let mut body = content(&draft);
-            body.base_version = Some(text(&context.send(Call::get("policies/active")).await?["version"]));
+            let mut body = content(draft);
+            body.base_version = Some(rules::active(context).await?.version);
             context.send(Call::put("policies/drafts").segment(id).body(json!(body))).await.map_err(reworded)?;
             Ok(Reply::done(link(id), "The draft is now based on the version in force. It is not in force itself."))
         }

@@ -16,7 +16,7 @@ const CONTEXT_LINES: usize = 2;
 const DIFF_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The form of an editor.
-#[derive(Template)]
+#[derive(Default, Template)]
 #[template(path = "access/editor.html")]
 pub(super) struct Editor<'a> {
     /// `policy` or `rule`: the beginning of the names of its routes.

@@ -100,9 +100,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
     let mut page = Page::new(name, &view)?.below("Groups", Link::to("groups"));
     page = page.action("Test a request", Link::to("explain").with("principal", &principal));
     page = Target::new("group", "", name)?.offer(context, page).await;
-    if may_give {
-        page = page.action("Give access", Link::to("access").with("who", &principal));
-    }
+    page = page.action_if(may_give, "Give access", Link::to("access").with("who", &principal));
     Ok(page.command(Command::new("access show").arg(principal)).reply())
 }
 

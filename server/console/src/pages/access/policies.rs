@@ -56,17 +56,8 @@ pub(super) async fn read(context: &Context, name: &str) -> Result<Option<Value>,
 
 pub(super) async fn show(context: &Context) -> Outcome {
     let name = context.typed("name").to_lowercase();
-    let mut editor = Editor {
-        kind: "policy",
-        name: &name,
-        text: EXAMPLE,
-        opened: fingerprint(None::<&str>),
-        draft: "",
-        may_delete: false,
-        read_only: String::new(),
-        facts: Vec::new(),
-        holders: None,
-    };
+    let mut editor =
+        Editor { kind: "policy", name: &name, text: EXAMPLE, opened: fingerprint(None::<&str>), ..Editor::default() };
 
     let write = Command::new("policy write").arg(if name.is_empty() { "NAME" } else { &name }).arg("FILE");
     if name.is_empty() {

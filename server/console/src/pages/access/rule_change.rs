@@ -5,11 +5,10 @@
 
 use askama::Template;
 use keyward_api::policies::{Diagnostic, DraftRequest, Effect, PolicyChange, Validation};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::editor::{Edit, Finding, Line, conflict, difference};
 use super::listing::{items, text};
-use super::question::path_of;
 use super::{drafts, rules};
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -22,18 +21,10 @@ const SHOWN_MAX: usize = 200;
 pub(super) struct Verdict {
     pub(super) errors: Vec<Finding>,
     pub(super) warnings: Vec<Finding>,
-    pub(super) effects: Vec<Right>,
+    /// The verb and the tone of each right that is gained or lost.
+    pub(super) effects: Vec<(&'static str, &'static str, Effect)>,
     pub(super) effects_omitted: usize,
     pub(super) validation: Validation,
-}
-
-/// A right that is gained or lost.
-pub(super) struct Right {
-    pub(super) is_gain: bool,
-    pub(super) subject: String,
-    pub(super) action: String,
-    pub(super) path: String,
-    pub(super) why: String,
 }
 
 impl Verdict {
@@ -52,18 +43,12 @@ impl Verdict {
         let errors = errors.chain(validation.failed_tests.iter().map(|message| general(message)));
         let is_lint = |found: &Diagnostic| validation.lints.iter().any(|lint| lint.text == found.text);
         let warnings = validation.warnings.iter().filter(|found| !is_lint(found)).map(located);
-        let right = |is_gain: bool, effect: &Effect| Right {
-            is_gain,
-            subject: effect.subject.clone(),
-            action: effect.action.replace('_', " "),
-            path: path_of(&effect.resource),
-            why: effect.why.clone(),
-        };
 
         let gains = &validation.effects.gains;
         let loses = &validation.effects.loses;
-        let lost = loses.iter().take(SHOWN_MAX).map(|effect| right(false, effect));
-        let effects: Vec<_> = gains.iter().take(SHOWN_MAX).map(|effect| right(true, effect)).chain(lost).collect();
+        let lost = loses.iter().take(SHOWN_MAX).map(|effect| ("loses", "bad", effect.clone()));
+        let gained = gains.iter().take(SHOWN_MAX).map(|effect| ("gains", "ok", effect.clone()));
+        let effects: Vec<_> = gained.chain(lost).collect();
         let errors = errors.take(SHOWN_MAX).collect();
         let warnings = warnings.take(SHOWN_MAX).collect();
         let effects_omitted = gains.len() + loses.len() - effects.len();
@@ -82,13 +67,12 @@ struct Review {
 
 /// The change of the form, with the other changes and the tests of the draft that it edits.
 async fn content(context: &Context, edit: &Edit) -> Result<DraftRequest, Failure> {
-    let id = context.param("draft");
-    let draft = if id.is_empty() { Value::Null } else { drafts::read(context, id).await? };
-    let mut changes: Vec<_> = items(&draft["changes"]).filter(|change| change["name"] != edit.name).cloned().collect();
+    let draft = drafts::edited(context).await?;
+    let mut changes: Vec<_> = items(&draft.changes).filter(|change| change["name"] != edit.name).cloned().collect();
     let text = (!edit.is_removal).then(|| edit.text.clone());
     let remove = edit.is_removal.then_some(true);
     changes.push(json!(PolicyChange { name: edit.name.clone(), text, language: None, remove }));
-    Ok(DraftRequest { changes: changes.into(), ..drafts::content(&draft) })
+    Ok(DraftRequest { changes: changes.into(), ..drafts::content(draft) })
 }
 
 pub(super) async fn review(context: &Context) -> Outcome {

@@ -1,11 +1,15 @@
 //! The rules in force: their documents, their history, and rollbacks.
 
 use askama::Template;
+use keyward_api::policies::{Draft, Drafts};
 use keyward_api::policy_steps::PolicyRollbackRequest;
-use serde_json::{Value, json};
+use keyward_api::policy_versions::{
+    ActivePolicies, ListedPolicyVersion, PolicyVersion, PolicyVersionDetail, PolicyVersionPage,
+};
+use serde_json::json;
 
 use super::editor::{Editor, Line, difference, fingerprint};
-use super::listing::{Listing, items, text, texts};
+use super::listing::{Listing, items, text};
 use super::rule_change::reworded;
 use super::sentences::Sentences;
 use super::{Denied, RULES_PATH, drafts};
@@ -28,40 +32,12 @@ unless { context has purpose && context.purpose == "charge" };
 #[derive(Template)]
 #[template(path = "access/rules.html")]
 struct List {
-    active: String,
-    documents: Vec<Document>,
+    active: ActivePolicies,
     next: Option<Link>,
-    drafts: Vec<drafts::Summary>,
-    versions: Vec<Version>,
+    drafts: Vec<Draft>,
+    versions: Vec<ListedPolicyVersion>,
     older: Option<Link>,
     sentences: Sentences,
-}
-
-struct Document {
-    name: String,
-    language: &'static str,
-    rules: usize,
-    since: String,
-}
-
-struct Version {
-    id: String,
-    at: Time,
-    by: String,
-    reason: String,
-    documents: String,
-}
-
-impl Version {
-    fn of(version: &Value) -> Self {
-        Self {
-            id: text(&version["version"]),
-            at: Time::relative(&text(&version["at"])),
-            by: text(&version["by"]),
-            reason: text(&version["reason"]),
-            documents: texts(&version["documents"]).join(", "),
-        }
-    }
 }
 
 /// Whether the person may see, and change, rules.
@@ -78,32 +54,23 @@ pub(super) async fn list(context: &Context) -> Outcome {
         return Denied { what: "the rules", capability: "read", path: RULES_PATH }.page("Rules", command);
     }
 
-    let active = context.send(Call::get("policies/active")).await?;
-    let drafts = context.send(Call::get("policies/drafts")).await?;
-    let history = context.send(Call::get("policies/versions").query("before", context.param("before"))).await?;
+    let mut active = active(context).await?;
+    let Drafts { drafts } = context.decode(Call::get("policies/drafts")).await?;
+    let history = Call::get("policies/versions").query("before", context.param("before"));
+    let PolicyVersionPage { mut versions, .. } = context.decode(history).await?;
     let sentences = Sentences::on(context, "").await;
-    let page = Listing::of(context, items(&active["documents"]).map(|one| text(&one["name"])).collect());
-    let documents = items(&active["documents"]).filter(|one| page.names.iter().any(|name| one["name"] == *name));
-    let documents = documents.map(|one| Document {
-        name: text(&one["name"]),
-        language: if one["language"] == "json" { "JSON" } else { "Cedar" },
-        rules: items(&one["policies"]).count(),
-        since: text(&one["since"]),
-    });
+    let page = Listing::of(context, active.documents.iter().map(|one| one.name.clone()).collect());
+    active.documents.retain(|one| page.names.contains(&one.name));
 
-    let versions: Vec<_> = items(&history["versions"]).take(VERSIONS_SHOWN).map(Version::of).collect();
-    let has_older = items(&history["versions"]).count() > VERSIONS_SHOWN;
-    let list = List {
-        active: text(&active["version"]),
-        documents: documents.collect(),
-        next: page.next.clone(),
-        drafts: items(&drafts["drafts"]).map(drafts::Summary::of).collect(),
-        older: if has_older { versions.last().map(|last| context.link_with("before", &last.id)) } else { None },
-        versions,
-        sentences,
-    };
-    let page = Page::new("Rules", &list)?.command(command);
-    Ok(if may_change { page.action("New document", Link::to("rule")) } else { page }.reply())
+    let has_older = versions.len() > VERSIONS_SHOWN;
+    versions.truncate(VERSIONS_SHOWN);
+    let older = versions.last().filter(|_| has_older).map(|last| context.link_with("before", &last.summary.version));
+    let list = List { active, next: page.next, drafts, versions, older, sentences };
+    Ok(Page::new("Rules", &list)?.command(command).action_if(may_change, "New document", Link::to("rule")).reply())
+}
+
+pub(super) async fn active(context: &Context) -> Result<ActivePolicies, Failure> {
+    context.decode(Call::get("policies/active")).await
 }
 
 /// The text of a document in force.
@@ -129,8 +96,8 @@ pub(super) async fn show(context: &Context) -> Outcome {
     }
 
     let current = if name.is_empty() { None } else { read(context, name).await? };
-    let drafted = if draft.is_empty() { Value::Null } else { drafts::read(context, draft).await? };
-    let drafted = items(&drafted["changes"]).find(|change| change["name"] == name);
+    let drafted = drafts::edited(context).await?;
+    let drafted = items(&drafted.changes).find(|change| change["name"] == name);
     let shown = drafted.and_then(|change| change["text"].as_str()).or(current.as_deref());
     if shown.is_none() && !name.is_empty() {
         return Err(Failure::absent(format!("There is no document \"{name}\".")));
@@ -148,8 +115,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         } else {
             format!("To change it, you need update and sudo on {RULES_PATH}.")
         },
-        facts: Vec::new(),
-        holders: None,
+        ..Editor::default()
     };
 
     let page = Page::new(title, &editor)?.below("Rules", Link::to("rules"));
@@ -165,7 +131,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
 #[derive(Template)]
 #[template(path = "access/rule_version.html")]
 struct Changes {
-    version: Version,
+    version: PolicyVersion,
     active: String,
     may_change: bool,
     documents: Vec<(String, Vec<Line>)>,
@@ -173,19 +139,17 @@ struct Changes {
 
 pub(super) async fn version(context: &Context) -> Outcome {
     let id = context.param("version");
-    let body = context.send(Call::get("policies/versions").segment(id)).await?;
-    let active = text(&context.send(Call::get("policies/active")).await?["version"]);
+    let detail: PolicyVersionDetail = context.decode(Call::get("policies/versions").segment(id)).await?;
+    let active = active(context).await?.version;
     let sentences = Sentences::on(context, "").await;
-    let documents = items(&body["changes"]).map(|change| {
-        (
-            sentences.of(&text(&change["name"])),
-            difference(&text(&change["before"]["text"]), &text(&change["after"]["text"])),
-        )
+    let documents = detail.changes.into_iter().map(|change| {
+        let [before, after] = [change.before, change.after].map(|source| source.unwrap_or_default().text);
+        (sentences.of(&change.name), difference(&before, &after))
     });
     let command = Command::new("authz policy rollback").arg(if active == id { "" } else { id });
     let documents = documents.collect();
     let may_change = rights(context).await.1;
-    let changes = Changes { version: Version::of(&body), active, may_change, documents };
+    let changes = Changes { version: detail.summary, active, may_change, documents };
     Ok(Page::new(format!("Version {id}"), &changes)?.below("Rules", Link::to("rules")).command(command).reply())
 }
 

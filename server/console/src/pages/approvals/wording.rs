@@ -19,7 +19,7 @@ pub(super) fn title(kind: &str) -> &'static str {
 }
 
 /// The tone of the state of any kind of request.
-pub(super) fn tone(state: &str) -> &'static str {
+pub(in crate::pages) fn tone(state: &str) -> &'static str {
     match state {
         "pending" | "in_review" | "unconfirmed" | "closed" => "warn",
         "approved" | "active" | "confirmed" | "collected" | "reviewed" => "ok",
@@ -53,9 +53,8 @@ pub(super) fn after_approval(request: &Request) -> String {
 
 /// Who rejected a request, and why.
 pub(in crate::pages) fn rejection(request: &Request) -> String {
-    let detail = |name: &str| request.details.iter().find(|it| it.name == name).map(|it| it.value.as_str());
-    let reason = detail("rejection").unwrap_or_default();
-    visible(&match detail("rejected_by").or_else(|| detail("ended_by")) {
+    let reason = request.detail("rejection").unwrap_or_default();
+    visible(&match request.detail("rejected_by").or_else(|| request.detail("ended_by")) {
         Some(by) => format!("Rejected by {}: {reason}", person(by)),
         // The reason for a draft begins with the name.
         None => format!("Rejected by {reason}"),

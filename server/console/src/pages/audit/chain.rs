@@ -4,9 +4,10 @@
 //! API's response to the template.
 
 use askama::Template;
+use keyward_api::audit::search::Remark;
 use serde::Deserialize;
 
-use super::{CHAIN, Missing};
+use super::{CHAIN, member_name};
 use crate::call::Call;
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
@@ -16,7 +17,7 @@ use crate::view::{Count, Time};
 #[template(path = "audit/chain.html")]
 struct Chains {
     members: Vec<Member>,
-    missing: Vec<Missing>,
+    missing: Vec<Remark>,
 }
 
 #[derive(Deserialize)]

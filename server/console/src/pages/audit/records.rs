@@ -1,11 +1,12 @@
 //! One page of the records that a search finds.
 
 use askama::Template;
+use keyward_api::audit::search::{Hit, Page};
 use keyward_api::audit::text::{Label, Names, POLICIES, action, entity_id, outcome, path_of, reference};
 use serde_json::Value;
 
 use super::filters::Filters;
-use super::scan::{Found, Hit, Scan};
+use super::scan::Scan;
 use super::{RESOLVE, member_name};
 use crate::context::Context;
 use crate::pages::browse::link_to;
@@ -21,7 +22,7 @@ const ID_CHARS: usize = 14;
 #[template(path = "audit/records.html")]
 struct Records<'a> {
     rows: Vec<Row<'a>>,
-    found: &'a Found,
+    found: &'a Page,
     scan: &'a Scan<'a>,
     /// The search without `data/`, if the path has it.
     plain_path: Option<Link>,

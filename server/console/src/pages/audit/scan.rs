@@ -1,13 +1,13 @@
 //! The pages of one search, with the names in their records.
 
+use keyward_api::audit::search::Page;
 use keyward_api::audit::text::Names;
 use keyward_model::secret_uri::Pointer;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::filters::Filters;
 use super::names::{look_up, resolve};
-use super::{Missing, RESOLVE, SEARCH, member_name};
+use super::{RESOLVE, SEARCH};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 
@@ -27,39 +27,6 @@ pub(super) struct Scan<'a> {
     pub(super) unnamed: usize,
     /// A lookup of names failed.
     pub(super) failure: Option<Failure>,
-}
-
-#[derive(Default, Deserialize)]
-pub(super) struct Found {
-    pub(super) records: Vec<Hit>,
-    pub(super) next: Option<String>,
-    pub(super) reached: Option<String>,
-    pub(super) missing: Vec<Missing>,
-    pub(super) damaged: Vec<Note>,
-    pub(super) beginnings: Vec<Note>,
-    pub(super) member_removed: Option<String>,
-    pub(super) restored: Option<String>,
-    pub(super) writes_lost_until: Option<String>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Hit {
-    pub(super) member: Option<String>,
-    pub(super) record: Value,
-}
-
-/// A remark about the files of a member.
-#[derive(Deserialize)]
-pub(super) struct Note {
-    name: Option<String>,
-    #[serde(default)]
-    pub(super) time: String,
-}
-
-impl Note {
-    pub(super) fn name(&self) -> &str {
-        member_name(self.name.as_deref())
-    }
 }
 
 impl<'a> Scan<'a> {
@@ -82,7 +49,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The matching records that follow the cursor `after`.
-    pub(super) async fn page(&mut self, context: &Context, after: &str, limit: usize) -> Result<Found, Failure> {
+    pub(super) async fn page(&mut self, context: &Context, after: &str, limit: usize) -> Result<Page, Failure> {
         let mut body = self.filters.body(after);
         body["limit"] = json!(limit);
         if self.filters.selects_by_name() {
@@ -93,7 +60,7 @@ impl<'a> Scan<'a> {
             body["refs"] = json!(self.references);
         }
 
-        let mut found: Found = context.data(Call::ask(SEARCH).body(body)).await?;
+        let mut found: Page = context.data(Call::ask(SEARCH).body(body)).await?;
         if self.may_resolve {
             let records: Vec<_> = found.records.iter().map(|hit| &hit.record).collect();
             if let Err(failure) = resolve(context, &mut self.names, &records).await {

@@ -76,9 +76,7 @@ pub(super) async fn search(
 pub(super) async fn page(context: &Context) -> Outcome {
     let path = as_folder(context.param("path"));
     let mut mounts = Mounts::read(context).await?;
-    if mounts.find(&path).is_none() {
-        mounts.add(context, &path).await;
-    }
+    mounts.add(context, &path).await;
     let mount = mounts.require(&path)?;
     if !mount.has_local_metadata() {
         return Err(Failure::invalid("Only a KV version 2 mount of this server can list its deleted secrets."));

@@ -3,7 +3,7 @@
 use askama::Template;
 use keyward_model::OrderBy as _;
 
-use super::listing::{self, Details};
+use super::listing::{self, Entry};
 use super::mounts::{self, Mount, Mounts};
 use super::places::{self, PolicyPath};
 use super::{as_folder, environments, link_to, readers_link};
@@ -25,7 +25,7 @@ struct Top<'a> {
 struct Folder<'a> {
     path: &'a str,
     mount: &'a Mount,
-    rows: Vec<Row>,
+    rows: Vec<Entry>,
     has_details: bool,
     first: Option<Link>,
     next: Option<Link>,
@@ -40,14 +40,6 @@ struct Unlisted<'a> {
     places: Vec<PolicyPath>,
 }
 
-struct Row {
-    name: String,
-    link: Link,
-    readers: Link,
-    is_folder: bool,
-    details: Option<Details>,
-}
-
 pub(super) async fn page(context: &Context) -> Outcome {
     let mut mounts = Mounts::read(context).await?;
     let path = as_folder(context.param("path"));
@@ -59,9 +51,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         return Ok(offer_access(context, page, "").await.command(mounts::command(context).await).reply());
     }
 
-    if mounts.find(&path).is_none() {
-        mounts.add(context, &path).await;
-    }
+    mounts.add(context, &path).await;
 
     // Only somebody who sees all mounts knows that this one does not exist.
     if mounts.find(&path).is_none() && !context.may("read", "sys/mounts").await {
@@ -89,7 +79,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
             let has_details = rows.iter().any(|row| row.details.is_some());
             let has_rows = !rows.is_empty();
             let page = Page::new(title, &Folder { path: &path, mount, rows, has_details, first, next })?;
-            if has_rows { page.action("Compare environments", environments::link_from(&path)) } else { page }
+            page.action_if(has_rows, "Compare environments", environments::link_from(&path))
         }
         Err(failure) if failure.is_denied() => {
             let places = places::below(context, &mounts, &path).await;
@@ -123,24 +113,15 @@ async fn is_read_only(context: &Context, mount: &Mount, folder: &str) -> bool {
 }
 
 async fn offer_access(context: &Context, page: Page, path: &str) -> Page {
-    let may_give = context.may("update", ALLOW).await;
-    if may_give { page.action("Give access", Link::to("access").with("path", path)) } else { page }
+    page.action_if(context.may("update", ALLOW).await, "Give access", Link::to("access").with("path", path))
 }
 
 /// The rows of a page, folders first.
-async fn rows(context: &Context, mount: &Mount, folder: &str, entries: Vec<listing::Entry>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for listing::Entry { name, details } in entries {
-        let path = format!("{folder}{name}");
-        let link = link_to(&path);
-        let readers = readers_link(&path);
-        rows.push(Row { is_folder: name.ends_with('/'), name, link, readers, details });
-    }
-
-    rows.order_by_key(|row| !row.is_folder);
+async fn rows(context: &Context, mount: &Mount, folder: &str, mut rows: Vec<Entry>) -> Vec<Entry> {
+    rows.order_by_key(|row| !row.name.ends_with('/'));
     let mut wanted = Vec::new();
     for row in &mut rows {
-        if mount.has_local_metadata() && !row.is_folder && row.details.is_none() {
+        if mount.has_local_metadata() && !row.name.ends_with('/') && row.details.is_none() {
             let path = format!("{}{}", mount.relative(folder), row.name);
             wanted.push((mount.route("metadata", &path), &mut row.details));
         }

@@ -105,7 +105,9 @@ impl Mounts {
     /// Adds the mount of a folder. The list lacks the mounts in which only rules permit something.
     pub(super) async fn add(&mut self, context: &Context, folder: &str) {
         // The API answers for a secret that could be read, whether it exists or not.
-        if let Ok(body) = context.send(Call::get("sys/internal/ui/mounts").path(folder).path("any")).await {
+        if self.find(folder).is_none()
+            && let Ok(body) = context.send(Call::get("sys/internal/ui/mounts").path(folder).path("any")).await
+        {
             self.0.extend(body["data"]["path"].as_str().and_then(|path| Mount::from_json(path, &body["data"])));
         }
     }

@@ -34,31 +34,10 @@ struct Results {
     path: String,
     /// The part of a variable's name that was sought; empty in a search for secrets.
     variable: String,
-    found: Vec<Found>,
+    found: Vec<String>,
     /// Mounts that could not be searched.
     unavailable: Vec<String>,
     next: Option<Link>,
-}
-
-struct Found {
-    folder: String,
-    name: String,
-    link: Link,
-    readers: Link,
-    who_can: Link,
-}
-
-impl Found {
-    fn new(path: &str) -> Self {
-        let (folder, name) = split_name(path);
-        Self {
-            folder: folder.to_owned(),
-            name: name.to_owned(),
-            link: Link::secret(path),
-            readers: readers_link(path),
-            who_can: Link::to("who-can").with("path", path),
-        }
-    }
 }
 
 /// The mount that a query begins with, and the part of a name to look for.
@@ -151,7 +130,7 @@ pub(super) async fn results(context: &Context) -> Outcome {
 
         // A mount without a URI is searched together with the others.
         let paths = page.secrets.iter().map(|secret| secret.path.as_str());
-        results.found.extend(paths.filter(|path| path.starts_with(&path_of(*scope))).map(Found::new));
+        results.found.extend(paths.filter(|path| path.starts_with(&path_of(*scope))).map(str::to_owned));
         results.unavailable.extend(page.unavailable);
         after = page.next.unwrap_or_default();
         index += usize::from(after.is_empty());
@@ -162,7 +141,7 @@ pub(super) async fn results(context: &Context) -> Outcome {
         }
     }
 
-    results.found.order_by(|a, b| (&a.folder, &a.name).cmp(&(&b.folder, &b.name)));
+    results.found.order_by(|a, b| split_name(a).cmp(&split_name(b)));
     let next = Link::to("search").with("q", query).with("after", after).with("by", context.param("by"));
     results.next = scopes.get(index).map(|scope| next.with("in", path_of(*scope)));
     Reply::fragment(&results)

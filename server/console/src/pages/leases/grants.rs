@@ -105,12 +105,8 @@ fn uri_prefix(typed: &str) -> String {
     uri
 }
 
-fn uri(grant: &Grant) -> &str {
-    &grant.summary.uri
-}
-
 /// The page of a grant's secret. A database role has none.
 fn secret_page(grant: &Grant) -> Option<Link> {
-    let uri = SecretUri::parse(uri(grant), Form::Secret).ok().filter(|uri| !uri.is_resource())?;
+    let uri = SecretUri::parse(&grant.summary.uri, Form::Secret).ok().filter(|uri| !uri.is_resource())?;
     Some(Link::secret(format_args!("{}/{}", uri.mount(), uri.stored_path())))
 }

@@ -127,7 +127,7 @@ impl Form {
 
 /// A form with its checked input. It must not be logged.
 pub(in crate::pages) struct Submission {
-    form: &'static Form,
+    pub(super) form: &'static Form,
     pub(in crate::pages) target: Target,
     /// A JSON object.
     pub(in crate::pages) body: Value,

@@ -49,6 +49,15 @@ const CHANGE: Form = Form {
 };
 const ACTION: Form =
     Form { handler: Some(|context, submission| Box::pin(send(context, submission, None))), ..Form::ACTION };
+/// An invitation with the flag that is the id of the form.
+const INVITE: Form = Form {
+    path: "{object}/invite",
+    handler: Some(|context, mut submission| {
+        submission.body = json!({ submission.form.id: true });
+        Box::pin(send(context, submission, None))
+    }),
+    ..ACTION
+};
 const RENAME: Form = Form {
     id: "rename",
     label: "Rename",
@@ -112,28 +121,18 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 id: "reset",
                 label: "Replace a lost password",
-                path: "{object}/invite",
                 advice: "The password and its sessions end, and you get a link to send. The second factor stays.",
                 done: "The password has ended.",
                 command: "people invite -reset NAME",
-                handler: Some(|context, mut submission| {
-                    submission.body = json!({ "reset": true });
-                    Box::pin(send(context, submission, None))
-                }),
-                ..ACTION
+                ..INVITE
             },
             Form {
                 id: "fallback",
                 label: "Add a fallback password",
-                path: "{object}/invite",
                 advice: "You get a link to send. The password works for four days after each single sign-on, also while that is down.",
                 done: "The invitation is made.",
                 command: "people invite -fallback NAME",
-                handler: Some(|context, mut submission| {
-                    submission.body = json!({ "fallback": true });
-                    Box::pin(send(context, submission, None))
-                }),
-                ..ACTION
+                ..INVITE
             },
             Form {
                 id: "sso",

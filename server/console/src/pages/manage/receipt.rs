@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::reply::{Outcome, Reply};
 use crate::view::{Link, Time};
 
-#[derive(Template)]
+#[derive(Default, Template)]
 #[template(path = "manage/receipt.html")]
 pub(in crate::pages) struct Receipt {
     pub(super) notice: String,
@@ -28,17 +28,7 @@ pub(in crate::pages) struct Receipt {
 
 impl Receipt {
     pub(in crate::pages) fn new(notice: String, next: Link) -> Self {
-        Self {
-            notice,
-            warnings: Vec::new(),
-            notes: Vec::new(),
-            values: Vec::new(),
-            wrapping_token: None,
-            link_page: "shared".to_owned(),
-            link_end: None,
-            again: None,
-            next,
-        }
+        Self { notice, link_page: "shared".to_owned(), next, ..Self::default() }
     }
 
     /// Opens the next page at once, unless there is something to read or copy.

@@ -287,18 +287,12 @@ pub(super) async fn page(context: &Context) -> Outcome {
     }
 
     let has_value = view.has_value() && chosen.is_none();
-    for (is_offered, label, link) in [
-        (has_value, "Share once", place.form("secret", "share")),
-        (has_value, "All environments", place.link("application")),
-        (may_give, "Give access", place.link("access")),
-        (may.write, "Set variables", place.link("secret-edit")),
-    ] {
-        if is_offered {
-            page = page.action(label, link);
-        }
-    }
-
-    Ok(page.reply())
+    Ok(page
+        .action_if(has_value, "Share once", place.form("secret", "share"))
+        .action_if(has_value, "All environments", place.link("application"))
+        .action_if(may_give, "Give access", place.link("access"))
+        .action_if(may.write, "Set variables", place.link("secret-edit"))
+        .reply())
 }
 
 /// After a failure it is true, so that the panel shows the cause.

@@ -126,7 +126,7 @@ pub(super) async fn ask(context: &Context) -> Outcome {
     let made: Request = context.data(Call::post("sys/access/borrow").body(json!(request))).await?;
 
     // The server may have corrected a typed path.
-    let stored = made.details.iter().find(|detail| detail.name == "path").map_or("", |detail| detail.value.as_str());
+    let stored = made.detail("path").unwrap_or_default();
     let shown = if !context.has("path") { stored } else { context.param("path") };
     Ok(Reply::done(Link::to("borrow").with("path", shown), "Your request is sent."))
 }

@@ -119,16 +119,12 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let is_unique =
         directory::resolve(context, &party.name).await.is_ok_and(|found| found.reference == party.reference);
     let who = if is_unique { &party.name } else { &party.reference };
-    let mut page = Page::new(party.name.as_str(), &view)?.within(tab).below(title, Link::to(tab));
-    for (is_offered, label, link) in [
-        (may_change && member.invited_until.is_some(), "Invite again", form("invite")),
-        (may_change, "Change groups", form("edit")),
-        (may_give, "Give access", Link::to("access").with("who", who)),
-    ] {
-        if is_offered {
-            page = page.action(label, link);
-        }
-    }
+    let page = Page::new(party.name.as_str(), &view)?
+        .within(tab)
+        .below(title, Link::to(tab))
+        .action_if(may_change && member.invited_until.is_some(), "Invite again", form("invite"))
+        .action_if(may_change, "Change groups", form("edit"))
+        .action_if(may_give, "Give access", Link::to("access").with("who", who));
     Ok(page.command(Command::new("access show").arg(who)).reply())
 }
 

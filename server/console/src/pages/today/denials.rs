@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::reports::{Denials, Summary};
+use keyward_api::reports::{Denials, Report};
 use keyward_model::{OrderBy as _, Timestamp};
 
 use super::{Item, Part, Remark};
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::pages::reports::fetch;
 use crate::view::{Count, Link, Time, person};
 
 /// A spike has at least this many denials.
@@ -37,11 +38,11 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     // Denials are counted by UTC day. The recent period includes yesterday, so that it is never short.
     let now = context.now().seconds();
     let yesterday = now - now.rem_euclid(DAY_S) - DAY_S;
-    let (recent, summary) = report(context, yesterday).await?;
+    let Report { rows: recent, summary, .. } = report(context, yesterday).await?;
     let mut part = Part::new("Denial spikes", Link::to("reports").with("report", "denied").with("since", "1d"));
     let total: u64 = recent.iter().map(|row| row.denials).sum();
     if total >= SPIKE_DENIALS_MIN {
-        let (both, _) = report(context, yesterday - 7 * DAY_S).await?;
+        let both = report(context, yesterday - 7 * DAY_S).await?.rows;
         let counted = summary.counted_since.as_deref().and_then(Timestamp::parse_rfc3339);
         let earlier_s = counted.map_or(0, |counted| yesterday - counted.seconds()).clamp(0, 7 * DAY_S);
         let days = Days { recent: (now - yesterday) as f64 / DAY_S as f64, earlier: earlier_s as f64 / DAY_S as f64 };
@@ -57,10 +58,9 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     Ok(part.if_quiet(Remark::Well("No spike among the denials that you may see.".into())))
 }
 
-async fn report(context: &Context, since_s: i64) -> Result<(Vec<Denials>, Summary), Failure> {
+async fn report(context: &Context, since_s: i64) -> Result<Report<Denials>, Failure> {
     let since = Timestamp(0).plus_seconds(since_s).rfc3339();
-    let body = context.send(Call::get("sys/reports/denied").query("since", since).query("limit", ROWS_MAX)).await?;
-    Ok((keyward_api::parse(&body["data"]["rows"])?, keyward_api::parse(&body["data"])?))
+    fetch(context, Call::get("sys/reports/denied").query("since", since).query("limit", ROWS_MAX)).await
 }
 
 /// Compares by principal; the largest spike comes first. `both` covers the recent and the earlier period.
