@@ -142,7 +142,7 @@ pub struct Variable {
 }
 
 /// The subject and state of an incident.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summary {
     /// `inc_…`; empty in a plan.
     pub id: String,
@@ -174,10 +174,11 @@ pub struct Summary {
 }
 
 /// The kind of an incident.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// The credentials of a principal have leaked.
+    #[default]
     Principal,
     /// A principal leaves.
     Offboarding,

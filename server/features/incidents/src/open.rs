@@ -331,18 +331,13 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
     let since = input::text(params, "since")?.map(|text| keyward_reports::parse_since(&text, now)).transpose()?;
 
     let summary = Summary {
-        id: String::new(),
         kind: if offboard { Kind::Offboarding } else { Kind::Principal },
-        target: String::new(),
-        key: None,
         reason: input::text(params, "reason")?,
         since: since.map(time),
         opened_by: run.caller_name(),
         opened_at: time(now),
-        closed_at: None,
-        closed_by: None,
-        blocked: false,
         block_only: params.flag("block_only")?,
+        ..Summary::default()
     };
 
     let id = Id(Ulid::new(now, run.worker.app.barrier.entropy()).0.to_be_bytes());

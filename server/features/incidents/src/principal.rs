@@ -213,13 +213,7 @@ pub(crate) fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Princi
             let name = text.strip_prefix(&counted_name(mount, noun, "")).unwrap_or(text);
             let place = if mount.kind == keyward_auth::token::ENGINE.kind { Id::ZERO } else { mount.id };
             let id = if noun == "role" { origins::of_role(place, name) } else { origins::of_alias(place, name) };
-            let shown = counted_name(mount, noun, name);
-            all.push(Principal {
-                created: mount.enabled,
-                login_path: Some(account_path(mount, noun, name)),
-                names: vec![shown.clone()],
-                ..Principal::new(shown, vec![id])
-            });
+            all.push(of_account(mount, noun, name, id));
         }
     }
 
@@ -342,25 +336,14 @@ fn of_user(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Principa
     let account =
         users.filter(|_| !name.contains('/')).map(|it| (it.find)(worker, mount, &name.to_lowercase())).transpose()?;
 
-    Ok(account.flatten().map(|account| Principal {
-        created: mount.enabled,
-        login_path: Some(account_path(mount, "user", name)),
-        names: vec![shown.clone()],
-        ..Principal::new(shown, vec![origins::of_alias(mount.id, &account.alias)])
-    }))
+    Ok(account.flatten().map(|account| of_account(mount, "user", name, origins::of_alias(mount.id, &account.alias))))
 }
 
 fn of_role(context: &Context<'_>, mount: &Arc<Mount>, name: &str) -> Result<Option<Principal>, Refusal> {
     let worker = context.worker;
-    let shown = counted_name(mount, "role", name);
     let is_token_role = mount.kind == keyward_auth::token::ENGINE.kind;
     let id = origins::of_role(if is_token_role { Id::ZERO } else { mount.id }, name);
-    let found = Principal {
-        created: mount.enabled,
-        login_path: Some(account_path(mount, "role", name)),
-        names: vec![shown.clone()],
-        ..Principal::new(shown, vec![id])
-    };
+    let found = of_account(mount, "role", name, id);
     if is_token_role {
         return Ok(keyward_auth::token::roles::is_defined(context, mount.id, name)?.then_some(found));
     }
@@ -368,6 +351,16 @@ fn of_role(context: &Context<'_>, mount: &Arc<Mount>, name: &str) -> Result<Opti
     let roles = Engine::of(mount).and_then(|engine| engine.accounts).filter(|accounts| accounts.metadata_key.is_some());
     let Some(roles) = roles else { return Ok(None) };
     Ok((roles.find)(worker, mount, &name.to_lowercase())?.map(|_| found))
+}
+
+fn of_account(mount: &Mount, noun: &str, name: &str, id: Id) -> Principal {
+    let shown = counted_name(mount, noun, name);
+    Principal {
+        created: mount.enabled,
+        login_path: Some(account_path(mount, noun, name)),
+        names: vec![shown.clone()],
+        ..Principal::new(shown, vec![id])
+    }
 }
 
 /// The path of a user or role: in the folder that is named after it, or else in the first that has entries to delete.

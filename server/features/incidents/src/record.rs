@@ -168,7 +168,6 @@ impl Record {
 
     pub(crate) fn load(worker: &Worker, id: Id) -> Result<Self, Refusal> {
         let lists = Lists {
-            findings: Findings::default(),
             items: items(worker, id)?,
             secrets: read_parts(worker, id, b's')?,
             credentials: read_parts(worker, id, b'v')?,
@@ -176,7 +175,7 @@ impl Record {
             changes: read_parts(worker, id, b'c')?,
             confirmed: read_parts(worker, id, b'k')?,
             answers: read_parts(worker, id, b'a')?,
-            in_use: BTreeSet::new(),
+            ..Lists::default()
         };
         Ok(Self { lists, ..Self::head(worker, id)? })
     }

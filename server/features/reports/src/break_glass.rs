@@ -12,7 +12,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_kv::external::Fault;
 use keyward_model::Id;
-use keyward_rotation::schedules;
 use keyward_secrets::store::SecretStore;
 use keyward_secrets::store::credentials::Classifier;
 use keyward_secrets::store::leaked::{Contents, Fingerprints, TextSearch};
@@ -56,8 +55,8 @@ pub(crate) async fn report(context: &Context<'_>, selection: &Selection<'_>) -> 
         let page = keyward_break_glass::page(selection.worker, after)?;
         for emergency in &page.emergencies {
             let access = viewer.describe(emergency)?;
-            let is_listed = emergency.created() >= selection.start() || !access.state.is_final();
-            for (secret, used) in emergency.secrets().iter().zip(&access.secrets) {
+            let is_listed = emergency.created >= selection.start() || !access.state.is_final();
+            for (secret, used) in emergency.secrets.iter().zip(&access.secrets) {
                 let is_settled = |rotation: Option<Rotation>| rotation.is_none_or(|it| it == Rotation::Done);
                 if !is_listed && is_settled(used.rotation) {
                     continue;
@@ -152,12 +151,8 @@ fn show(
     emergency: &Emergency,
     secret: &Secret,
 ) -> Result<Option<String>, Refusal> {
-    let mount = selection.mount(secret.mount);
-    if let Some(owner) = selection.owner {
-        let record = mount.map(|mount| selection.record(mount, &secret.path)).transpose()?.flatten();
-        if record.as_ref().and_then(schedules::owner) != Some(owner) {
-            return Ok(None);
-        }
+    if selection.has_other_owner(secret.mount, &secret.path)? {
+        return Ok(None);
     }
 
     let requested = secret.name();
@@ -167,7 +162,7 @@ fn show(
     }
 
     // Without a right to the secret, its name is still shown to those who may see the access.
-    let Some(mount) = mount else { return Ok(None) };
+    let Some(mount) = selection.mount(secret.mount) else { return Ok(None) };
     if !selection.covers("", &secret.path) {
         return Ok(None);
     }

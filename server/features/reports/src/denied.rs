@@ -9,7 +9,6 @@ use keyward_api::reports::Denials;
 use keyward_core::audit::remote::SHADOW;
 use keyward_core::authorization::decision::shadow;
 use keyward_core::error::Refusal;
-use keyward_rotation::schedules;
 use keyward_usage::{Counted, Coverage, Name, OTHERS, Subjects, Target};
 use tokio::task::yield_now;
 
@@ -102,11 +101,8 @@ fn with_present_names(counts: Vec<keyward_usage::Denials>, holders: &Holders) ->
 /// The path of a denied request, if it is selected and the caller may see it.
 fn show(selection: &Selection<'_>, name: &Name, action: &str) -> Result<Option<String>, Refusal> {
     let mount = selection.mount(name.mount);
-    if let Some(owner) = selection.owner {
-        let record = mount.map(|mount| selection.record(mount, name.path())).transpose()?.flatten();
-        if record.as_ref().and_then(schedules::owner) != Some(owner) {
-            return Ok(None);
-        }
+    if selection.has_other_owner(name.mount, name.path())? {
+        return Ok(None);
     }
     let family = mount.and_then(|mount| mount.resources()).map_or("", |it| it.folder(action.ends_with("_lease")));
     selection.show(name, family)

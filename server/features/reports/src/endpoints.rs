@@ -57,7 +57,9 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
     }
 
     let input = Input::read(context.params, kind, worker.app.barrier.now())?;
-    let selection = Selection::new(context, &input)?;
+    let route = &context.request.path;
+    let selection =
+        Selection::new(context.authorizer()?, route, input.since, input.prefix.as_deref(), input.owner.as_deref())?;
     let owner = pages::Owner { token: session.key, report: name.to_owned() };
     // A report is made once, for its first page. Later pages come from the result that was kept.
     if let Some(after) = &input.after {

@@ -48,7 +48,7 @@ pub(crate) async fn report(
 
     let mut head = Head::new(selection).with_times(&coverage).with_uncounted_mounts()?;
     let mut known: BTreeSet<_> = found.iter().map(|found| Arc::clone(&found.subject)).collect();
-    if !wanted.is_among(&known) && selection.since.is_some() {
+    if !known.iter().any(|subject| wanted.may_be(subject)) && selection.since.is_some() {
         known = earlier_subjects(selection, &wanted).await?;
     }
     known.extend(held.subjects().filter(|subject| wanted.may_be(subject)).map(Arc::<str>::from));

@@ -1,10 +1,11 @@
 //! The parameters of a report. An unknown one is an error: a misspelt filter would give a wrong answer.
 
+use keyward_api::audit::text::path_of;
 use keyward_api::reports::PAGE_ROWS_MAX;
 use keyward_core::error::Refusal;
 use keyward_core::request::input::{nanoseconds, time_or_age};
 use keyward_model::Timestamp;
-use keyward_model::secret_uri::unescape;
+
 use keyward_model::text::pasted;
 use keyward_wire::fields::{Field, Params};
 
@@ -119,7 +120,9 @@ impl Input {
         let limit = limit.filter(|limit| (1..=PAGE_ROWS_MAX).contains(limit));
         Ok(Self {
             since,
-            prefix: text("prefix")?.map(|prefix| path_of(&prefix)).filter(|path| !path.is_empty()),
+            prefix: text("prefix")?
+                .map(|prefix| path_of(prefix.trim_start_matches('/')))
+                .filter(|path| !path.is_empty()),
             owner: text("owner")?,
             by,
             principal,
@@ -146,12 +149,4 @@ pub fn start(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
 fn end(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     let nanos = nanoseconds(text).ok_or(Refusal::malformed("`expiring` must be a duration like 30d or 12h"))?;
     Ok(Timestamp(now.0.saturating_add(nanos)))
-}
-
-/// The path of a prefix that is a path or a URI.
-fn path_of(prefix: &str) -> String {
-    match prefix.split_once("://") {
-        Some((_, path)) => unescape(path).unwrap_or_else(|| path.to_owned()),
-        None => prefix.trim_start_matches('/').to_owned(),
-    }
 }

@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::SecretRecord;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
+use keyward_rotation::schedules;
 use keyward_secrets::store::{Fetched, SecretStore, Unexamined, Visibility, canonical_folder};
 use keyward_usage::{Name, Query, Subjects};
 
-use crate::input::Input;
 use crate::walk::Stored;
 
 /// Secrets that a report examines before it lets other requests run.
@@ -51,17 +50,19 @@ pub(crate) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// A prefix that names no mount selects nothing, as one in a mount does where the caller has no right.
-    pub(crate) fn new(context: &Context<'a>, input: &'a Input) -> Result<Self, Refusal> {
-        Self::of(context.authorizer()?, &context.request.path, input)
-    }
-
-    /// The selection of `caller` at the report with this route.
-    pub(crate) fn of(caller: Authorizer<'a>, route: &str, input: &'a Input) -> Result<Self, Refusal> {
+    /// The selection of `caller` at the report with this route. A prefix that names no mount selects nothing, as one in
+    /// a mount does where the caller has no right.
+    pub(crate) fn new(
+        caller: Authorizer<'a>,
+        route: &str,
+        since: Option<Timestamp>,
+        prefix: Option<&str>,
+        owner: Option<&'a str>,
+    ) -> Result<Self, Refusal> {
         let worker = caller.worker();
         let tables = worker.tables()?;
         let rights = caller.rights()?;
-        let named = input.prefix.as_deref().and_then(|prefix| tables.mounts.resolve(prefix));
+        let named = prefix.and_then(|prefix| tables.mounts.resolve(prefix));
         let named = named.filter(|(_, below)| canonical_folder(below).is_some());
         if let Some((mount, below)) = named {
             let references = mount.references(&*worker.app.barrier.keyring()?, below, None);
@@ -76,22 +77,22 @@ impl<'a> Selection<'a> {
         };
         let is_selected = |mount: &&Arc<Mount>| {
             (mount.resources().is_some() || SecretStore::is_kv(mount))
-                && (input.prefix.is_none() || named.is_some_and(|(named, _)| named.id == mount.id))
+                && (prefix.is_none() || named.is_some_and(|(named, _)| named.id == mount.id))
                 && (rights.rule_evaluator().is_some() || has_access(mount))
         };
 
-        let has_routes = input.prefix.is_none() && input.owner.is_none() && rights.allows(Operation::Read, route);
+        let has_routes = prefix.is_none() && owner.is_none() && rights.allows(Operation::Read, route);
         let (mounts, elsewhere): (Vec<_>, Vec<_>) =
             tables.mounts.iter().filter(is_selected).cloned().partition(|mount| caller.serves(mount));
-        let is_narrowed = input.prefix.is_some() || input.owner.is_some() || !elsewhere.is_empty();
-        let is_unmatched = input.prefix.is_some() && mounts.is_empty() && elsewhere.is_empty();
+        let is_narrowed = prefix.is_some() || owner.is_some() || !elsewhere.is_empty();
+        let is_unmatched = prefix.is_some() && mounts.is_empty() && elsewhere.is_empty();
 
         Ok(Self {
             caller,
             worker,
             now: worker.app.barrier.effective_now(),
-            since: input.since,
-            owner: input.owner.as_deref(),
+            since,
+            owner,
             mounts,
             elsewhere,
             below: named.map(|(_, below)| below.to_owned()),
@@ -157,6 +158,13 @@ impl<'a> Selection<'a> {
             return Ok(None);
         }
         self.visibility.of(mount, path)?.map_or(Ok(None), |readable| fetched.record(&readable))
+    }
+
+    /// Whether an owner is selected, and the secret is not known to have it.
+    pub(crate) fn has_other_owner(&self, mount: Id, path: &str) -> Result<bool, Refusal> {
+        let Some(owner) = self.owner else { return Ok(false) };
+        let record = self.mount(mount).map(|mount| self.record(mount, path)).transpose()?.flatten();
+        Ok(record.as_ref().and_then(schedules::owner) != Some(owner))
     }
 
     /// Fetches those of these secrets that are in external stores, and that the report may show.

@@ -16,7 +16,6 @@ use keyward_secrets::store::{Fetched, SecretStore};
 use keyward_usage::{Callers, Kind, SeenKeys, SubjectReads, Subjects};
 
 use crate::counted::{self, Read};
-use crate::input::{GroupBy, Input};
 use crate::output::Head;
 use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
@@ -26,19 +25,6 @@ const ROUTE: &str = "sys/reports/exposure";
 const BLOCK_DELAY_S: i64 = 3600;
 /// Seconds by which the clock that dated a version may be ahead of the one that counted its read.
 const CLOCK_TOLERANCE_S: i64 = 60;
-static EVERYTHING: Input = Input {
-    since: None,
-    prefix: None,
-    owner: None,
-    by: GroupBy::Secret,
-    principal: String::new(),
-    containing: String::new(),
-    shadow: false,
-    expiring: None,
-    due: false,
-    after: None,
-    limit: 0,
-};
 
 /// Questions about the secrets that one caller may see.
 pub struct Inquiry<'a> {
@@ -87,9 +73,7 @@ impl<'a> Inquiry<'a> {
         if caller.rights()?.is_denied(Operation::Read, ROUTE) {
             return Err(Refusal::Denied);
         }
-        let mut selection = Selection::of(caller, ROUTE, &EVERYTHING)?;
-        selection.since = since;
-        Ok(Self { selection, standings: HashMap::new() })
+        Ok(Self { selection: Selection::new(caller, ROUTE, since, None, None)?, standings: HashMap::new() })
     }
 
     /// Lets [`Inquiry::state`] judge these secrets of external stores.

@@ -96,12 +96,6 @@ impl PrincipalMatcher {
         self.resolved.as_ref().is_some_and(|resolved| resolved.subjects == chosen)
     }
 
-    /// Whether it means one of the `known` subjects.
-    pub(super) fn is_among(&self, known: &BTreeSet<Arc<str>>) -> bool {
-        let mut resolved = self.resolved.iter().flat_map(|resolved| &resolved.subjects);
-        resolved.any(|subject| known.contains(subject.as_str())) || known.iter().any(|subject| self.is_called(subject))
-    }
-
     /// Whether this subject can be chosen.
     pub(super) fn may_be(&self, subject: &str) -> bool {
         self.is_called(subject)
