@@ -53,6 +53,9 @@ pub(super) const ROLE_FIELDS: &[Field] = &[
     Field::texts("bound_cidrs"),
 ];
 
+/// An entry with its name.
+pub(super) type Named<T> = (String, Arc<Parsed<T>>);
+
 /// An item that administrators write, read, list and delete by name.
 pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The folder name, in both API paths and storage.
@@ -210,7 +213,7 @@ pub(super) fn names<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<Stri
 }
 
 /// The entries of a folder, sorted by their names.
-pub(super) fn all<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<(String, Arc<Parsed<T>>)>, Refusal> {
+pub(super) fn all<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<Named<T>>, Refusal> {
     let mut found = Vec::new();
     for name in names::<T>(worker, mount)? {
         found.extend(find(worker, mount, &name)?.map(|entry| (name, entry)));

@@ -55,7 +55,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     })?;
 
     let named = context.params.text("role")?;
-    let name = if named.is_empty() { arn.name } else { &*named }.to_ascii_lowercase();
+    let name = if named.is_empty() { arn.name } else { &named }.to_ascii_lowercase();
     let role = entries::find::<Role>(worker, mount, &name)?;
     let role =
         role.ok_or_else(|| refuse(context, &format!("entry for role {} not found", quoted(&name).trim_matches('"'))))?;

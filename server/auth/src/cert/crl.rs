@@ -1,7 +1,6 @@
 //! `crls/<name>`: revocation lists. The signature of one that an administrator uploads is not checked.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
@@ -9,7 +8,6 @@ use keyward_core::pipeline::certificates::{CertificateId, Certificates, Revocati
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared, state_of};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_core::tables::parsed::Parsed;
 use keyward_model::SecretBytes;
 use keyward_state::Draft;
 use keyward_wire::fields::{Field, Params};
@@ -38,7 +36,7 @@ pub(super) struct Crl {
 /// All CRLs of a mount, by name, and the revocations of the tenant's own authorities.
 pub(super) struct RevocationLists<'a> {
     worker: &'a Worker,
-    lists: Vec<(String, Arc<Parsed<Crl>>)>,
+    lists: Vec<entries::Named<Crl>>,
 }
 
 impl Entry for Crl {

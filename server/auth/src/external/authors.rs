@@ -19,8 +19,7 @@ pub fn reissue(worker: &Worker, token: &Token) -> Result<Option<Token>, Refusal>
 
     let is_svid = external.jti.is_none();
     if is_svid {
-        let id =
-            SpiffeId::parse(&external.subject).filter(|id| trusted.domains.iter().any(|(it, _)| it.name == id.domain));
+        let id = SpiffeId::parse(&external.subject).filter(|id| trusted.has_domain(id.domain));
         let found = id.and_then(|id| svid::registration(&trusted, id, &external.subject).ok());
         return Ok(found.map(|(workload, _)| Token {
             policies: workload.settings.access.policies_with(Vec::new()),
@@ -29,8 +28,7 @@ pub fn reissue(worker: &Worker, token: &Token) -> Result<Option<Token>, Refusal>
         }));
     }
 
-    let mut issuers = trusted.issuers.iter().map(|(entry, _)| &entry.settings);
-    let Some(issuer) = issuers.find(|issuer| issuer.issuer == external.issuer) else { return Ok(None) };
+    let Some(issuer) = trusted.issuer(&external.issuer) else { return Ok(None) };
 
     let mut entity = token.entity;
     if !issuer.entity_mount_accessor.is_empty() {

@@ -19,8 +19,7 @@ pub(crate) fn jwt_obstacle(worker: &Worker, claims: &Claims) -> Result<Option<&'
     // Without `iat` it may be older than any entry.
     let issued = Timestamp(0).plus_seconds(claims.time("iat").ok().flatten().unwrap_or(0));
     let trusted = sessions::trusted(worker)?;
-    let mut issuers = trusted.issuers.iter().map(|(entry, _)| &entry.settings);
-    if let Some(issuer) = issuers.find(|issuer| text("iss") == Some(issuer.issuer.as_str())) {
+    if let Some(issuer) = text("iss").and_then(|iss| trusted.issuer(iss)) {
         if claims.named("cnf").is_some() {
             return Ok(Some("it is bound by the claim \"cnf\", which a login does not prove"));
         }
@@ -40,8 +39,7 @@ pub(crate) fn jwt_obstacle(worker: &Worker, claims: &Claims) -> Result<Option<&'
 pub(crate) fn jwt_origins(worker: &Worker, claims: &Claims) -> Result<Vec<Id>, Refusal> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let trusted = sessions::trusted(worker)?;
-    let mut issuers = trusted.issuers.iter().map(|(entry, _)| &entry.settings);
-    let Some(issuer) = issuers.find(|issuer| text("iss") == Some(issuer.issuer.as_str())) else {
+    let Some(issuer) = text("iss").and_then(|iss| trusted.issuer(iss)) else {
         return Ok(Vec::new());
     };
 
@@ -54,7 +52,7 @@ pub(crate) fn jwt_origins(worker: &Worker, claims: &Claims) -> Result<Vec<Id>, R
 /// Returns why a credential with this name must not log in, if the name is a denied SPIFFE ID.
 pub(crate) fn svid_obstacle(worker: &Worker, uri: &str, issued: Timestamp) -> Result<Option<&'static str>, Refusal> {
     let Some(id) = SpiffeId::parse(uri) else { return Ok(None) };
-    if !sessions::trusted(worker)?.domains.iter().any(|(domain, _)| domain.name == id.domain) {
+    if !sessions::trusted(worker)?.has_domain(id.domain) {
         return Ok(None);
     }
     cause_at_login(worker, &format!("{SCHEME}{}", id.domain), None, [Some(uri), None], issued)

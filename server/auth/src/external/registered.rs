@@ -95,8 +95,7 @@ pub fn registered_sessions(worker: &Worker, name: &str) -> Result<Vec<Arc<Sessio
 
     let mut sessions = Vec::new();
     for uri in &uris {
-        let is_trusted = |id: &SpiffeId<'_>| trusted.domains.iter().any(|(domain, _)| domain.name == id.domain);
-        let Some(id) = SpiffeId::parse(uri).filter(is_trusted) else { continue };
+        let Some(id) = SpiffeId::parse(uri).filter(|id| trusted.has_domain(id.domain)) else { continue };
         let Ok(registration) = svid::registration(&trusted, id, uri) else { continue };
         let token = svid::token(worker, registration, (id, uri), "", (now, now))?;
         // A registration with fewer placeholders may give this ID another name.

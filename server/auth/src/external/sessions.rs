@@ -180,6 +180,15 @@ pub(super) fn trusted(worker: &Worker) -> Result<Arc<Trusted>, Refusal> {
 }
 
 impl Trusted {
+    /// The issuer whose tokens have this `iss`.
+    pub(super) fn issuer(&self, iss: &str) -> Option<&Issuer> {
+        self.issuers.iter().map(|(entry, _)| &entry.settings).find(|issuer| issuer.issuer == iss)
+    }
+
+    pub(super) fn has_domain(&self, name: &str) -> bool {
+        self.domains.iter().any(|(domain, _)| domain.name == name)
+    }
+
     fn sources(&self) -> impl Iterator<Item = &Arc<KeySource>> {
         self.issuers.iter().map(|(_, source)| source).chain(self.domains.iter().map(|(_, source)| source))
     }

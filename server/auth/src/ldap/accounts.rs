@@ -51,6 +51,10 @@ pub(super) struct Record {
 }
 
 impl Record {
+    fn all(worker: &Worker, mount: &Mount) -> Result<Vec<Self>, Refusal> {
+        Folder::<Self>::new(FOLDER).all(&mut Applied::of(worker)?, mount.id)
+    }
+
     pub(super) fn find(worker: &Worker, mount: &Mount, alias: &str) -> Result<Option<Self>, Refusal> {
         read(worker, mount, &path(alias))
     }
@@ -190,7 +194,7 @@ fn former_alias(worker: &Worker, mount: &Mount, user: &Record, name: &str) -> Re
         return Ok(None);
     }
 
-    for record in Folder::<Record>::new(FOLDER).all(&mut Applied::of(worker)?, mount.id)? {
+    for record in Record::all(worker, mount)? {
         if record.id == user.id && is_in_use(&record)? {
             return Ok(Some(record.alias));
         }
@@ -202,13 +206,11 @@ fn former_alias(worker: &Worker, mount: &Mount, user: &Record, name: &str) -> Re
 pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
     let mut names = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    for row in mappings::names(worker, mount, FOLDER)? {
-        if let Some(record) = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))? {
-            seen.extend([record.name.to_lowercase(), record.alias.to_lowercase()]);
-            seen.extend(record.names.iter().map(|name| name.to_lowercase()));
-            if !record.is_gone {
-                names.insert(record.alias);
-            }
+    for record in Record::all(worker, mount)? {
+        seen.extend([record.name.to_lowercase(), record.alias.to_lowercase()]);
+        seen.extend(record.names.iter().map(|name| name.to_lowercase()));
+        if !record.is_gone {
+            names.insert(record.alias);
         }
     }
 
@@ -228,11 +230,8 @@ pub(super) fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Re
     }
 
     let name = name.to_lowercase();
-    let mut aliases = Vec::new();
-    for row in mappings::names(worker, mount, FOLDER)? {
-        let record = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))?;
-        aliases.extend(record.filter(|record| record.name.to_lowercase() == name).map(|record| record.alias));
-    }
+    let records = Record::all(worker, mount)?.into_iter().filter(|record| record.name.to_lowercase() == name);
+    let mut aliases: Vec<_> = records.map(|record| record.alias).collect();
 
     // An imported user has no record before their next login or renewal.
     let keyring = worker.app.barrier.keyring()?;

@@ -176,6 +176,11 @@ impl Config {
         Ok(self.enforcements.iter().filter(|(_, enforcement)| applies(enforcement)).collect())
     }
 
+    /// Whether an enforcement applies to every login at `mount`.
+    pub(super) fn covers(&self, mount: &Mount) -> bool {
+        self.enforcements.values().any(|enforcement| enforcement.covers(mount))
+    }
+
     /// Whether an enforcement can apply to a login at `mount`, whoever the caller is.
     pub(super) fn may_apply(&self, mount: &Mount) -> bool {
         let names_callers =

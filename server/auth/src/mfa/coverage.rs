@@ -130,7 +130,7 @@ fn needs_factor(context: &Context<'_>, draft: &mut Draft<'_>, config: &Config, a
 
     let Some(id) = rows::entity_at(draft, mount.id, &alias.place.name)? else {
         // The login gets a new entity, which no enforcement names.
-        return Ok(config.enforcements.values().any(|enforcement| enforcement.covers(mount)));
+        return Ok(config.covers(mount));
     };
 
     let entity = rows::entity(draft, id)?.ok_or(Refusal::Absent)?;

@@ -53,7 +53,7 @@ impl Placement {
     pub(crate) fn gate(&self, context: &Context<'_>, draft: &mut Draft<'_>, before: &[Self]) -> Result<(), Refusal> {
         let mount = context.mount()?;
         let config = Config::get(draft)?;
-        if config.enforcements.values().any(|enforcement| enforcement.covers(mount)) {
+        if config.covers(mount) {
             return Ok(());
         }
 
@@ -115,7 +115,7 @@ pub fn is_enforced_at(draft: &mut Draft<'_>, mount: &Mount) -> Result<bool, Refu
     }
 
     // An enforcement for the method's type also covers the method that takes its place.
-    if config.enforcements.values().any(|enforcement| enforcement.covers(mount)) {
+    if config.covers(mount) {
         return Ok(false);
     }
     Ok(Dependence::of(draft, &config, mount)? != Dependence::default())
@@ -131,7 +131,7 @@ pub(crate) fn gate_lost_groups<'a>(
 ) -> Result<(), Refusal> {
     let mount = context.mount()?;
     let config = Config::get(draft)?;
-    if !Settings::load(draft)?.is_on() || config.enforcements.values().any(|enforcement| enforcement.covers(mount)) {
+    if !Settings::load(draft)?.is_on() || config.covers(mount) {
         return Ok(());
     }
 

@@ -22,7 +22,8 @@ use crate::machine::{self, DECISION_S, Event, FIRST_READ_S, REMINDER_S, REVIEW_S
 pub struct Emergency {
     pub(crate) id: Ulid,
     pub(crate) requester: Person,
-    pub(crate) secrets: Vec<Secret>,
+    /// The secrets that it names.
+    pub secrets: Vec<Secret>,
     pub(crate) reason: String,
     /// It was verified at the request, so that no later step depends on the ticket system.
     pub(crate) ticket: Option<Ticket>,
@@ -34,7 +35,8 @@ pub struct Emergency {
     pub(crate) approvals_required: u32,
     /// Whether approvers and reviewers need a recent second factor.
     pub(crate) needs_mfa: bool,
-    pub(crate) created: Timestamp,
+    /// The time of the request.
+    pub created: Timestamp,
     /// The state as it was written; see [`Emergency::after_deadlines`].
     pub(crate) state: State,
     /// When the state ends by itself, or the next notice of an overdue review is due.
@@ -84,16 +86,6 @@ impl Emergency {
     /// `bg_…`
     pub fn name(&self) -> String {
         format!("{ID_PREFIX}{}", String::from_utf8_lossy(&self.id.text()))
-    }
-
-    /// The time of the request.
-    pub fn created(&self) -> Timestamp {
-        self.created
-    }
-
-    /// Its secrets, as requested.
-    pub fn secrets(&self) -> &[Secret] {
-        &self.secrets
     }
 
     /// Enters the first state: `pending`, or `active` if no approval is required.

@@ -79,7 +79,7 @@ fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
 
 fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {
     let open = rows::open(&mut Applied::of(worker)?)?;
-    Ok(open.iter().filter(|emergency| emergency.state == State::Pending).map(Emergency::created).collect())
+    Ok(open.iter().filter(|emergency| emergency.state == State::Pending).map(|it| it.created).collect())
 }
 
 fn describe(viewer: &Viewer<'_>, emergency: &Emergency) -> Result<Request, Refusal> {

@@ -212,7 +212,7 @@ fn check_approver(context: &Context<'_>, borrowing: &Borrowing) -> Result<Checke
     involved.extend(earlier.0.iter().map(|approval| &approval.by));
     if is_last && !any_may_change_rules(worker, &involved)? {
         let text = format!("one of its approvers must be able to give this entry, with `sudo` on `{RULES_PATH}`");
-        return Err(approver::denied(text));
+        return Err(approver::denied(&text));
     }
 
     // While approvals are off, an administrator gives any entry without a second factor.
