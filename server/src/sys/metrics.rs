@@ -27,8 +27,6 @@ mod key_services;
 
 mod leases;
 
-mod mfa;
-
 mod secrets;
 
 mod series;
@@ -194,12 +192,12 @@ fn text(worker: &Worker, cluster: Option<&ClusterHealth>, is_pdp_down: bool) -> 
     collector.rotations(app);
     collector.notifications(worker, &gauges);
     collector.sampling(app);
-    collector.mfa(app);
+    collector.counters_by("outcome", "mfa", "Codes of second factors by outcome", keyward_auth::mfa::counts(app));
 
     collector.leases(&gauges);
     collector.egress(worker);
     collector.decisions(&totals);
-    collector.gauge("pdp_down", "Whether the remote decision point fails a probe", u64::from(is_pdp_down));
+    collector.flag("pdp_down", "Whether the remote decision point fails a probe", is_pdp_down);
     collector.approvals(&gauges);
     collector.rules(worker, &totals);
     collector.proofs(app);
@@ -225,6 +223,10 @@ impl Collector {
         self.0.register(name, help, ConstGauge::new(now));
     }
 
+    fn flag(&mut self, name: &str, help: &str, is_set: bool) {
+        self.gauge(name, help, u64::from(is_set));
+    }
+
     fn counter<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(
         &mut self,
         name: &str,
@@ -237,7 +239,7 @@ impl Collector {
     fn node(&mut self, app: &App, status: &Status) {
         let build = vec![("version", build::VERSION), ("api_version", build::API_VERSION)];
         self.0.register("build", "Version of the running server", Info::new(build));
-        self.gauge("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
+        self.flag("sealed", "Whether the node is sealed", app.barrier.is_sealed());
 
         let since = ConstGauge::new(app.barrier.sealed_since().map_or(0, |since| since.seconds()));
         self.0.register_with_unit(
@@ -251,11 +253,7 @@ impl Collector {
         self.gauge("incarnation", "Number of times the Raft log was opened", status.incarnation);
         self.counter("integrity_errors", "Integrity check failures of data on disk", app.damage.get());
 
-        self.gauge(
-            "audit_late",
-            "Whether audit records of writes are waiting to be written",
-            u64::from(app.has_audit_backlog()),
-        );
+        self.flag("audit_late", "Whether audit records of writes are waiting to be written", app.has_audit_backlog());
     }
 
     fn log(&mut self, status: &Status) {
@@ -271,7 +269,7 @@ impl Collector {
         let help = "Duration of the last log flush, or of the current one if longer";
         self.0.register_with_unit("log_flush", help, Unit::Seconds, flush);
         self.gauge("commands_waiting", "Commands waiting to be proposed", status.waiting);
-        self.gauge("disk_full", "Whether writes are rejected for lack of disk space", u64::from(status.disk_full));
+        self.flag("disk_full", "Whether writes are rejected for lack of disk space", status.disk_full);
     }
 
     fn raft(&mut self, app: &App, totals: &Totals) {

@@ -17,36 +17,29 @@ impl Collector {
         self.gauge("backup_last_timestamp_seconds", "Start time of the last completed backup", time);
         self.gauge("backup_last_size_bytes", "Size of the last backup", bytes);
         self.gauge("backup_last_duration_seconds", "Duration of the last backup", seconds);
-        let is_old = u64::from(status.last().is_some_and(|last| last.needs_old_keys(worker.reader())));
-        self.gauge("backup_needs_old_keys", "Whether no present key opens the last backup", is_old);
-        let attempts = u64::from(status.failing(&worker.app).map_or(0, |failure| failure.attempts));
+        let is_old = status.last().is_some_and(|last| last.needs_old_keys(worker.reader()));
+        self.flag("backup_needs_old_keys", "Whether no present key opens the last backup", is_old);
+        let attempts = status.failing(&worker.app).map_or(0, |failure| failure.attempts);
         self.gauge("backup_failed_attempts", "Failed scheduled backups since the last success", attempts);
-        let overdue = u64::from(status.is_overdue(&worker.app));
-        self.gauge("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
+        let overdue = status.is_overdue(&worker.app);
+        self.flag("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
         let unsaved_s = progress::status(worker, &status).map_or(0, |changes| changes.unsaved_s);
         self.gauge("backup_unsaved_seconds", "On the leader, the time whose writes a total loss would cost", unsaved_s);
-        let has_second = u64::from(status.second_cluster.is_some());
-        self.gauge("second_cluster_alive", "Whether a predecessor or successor of this cluster runs too", has_second);
+        let has_second = status.second_cluster.is_some();
+        self.flag("second_cluster_alive", "Whether a predecessor or successor of this cluster runs too", has_second);
 
         let verdict = if worker.app.barrier.node().is_leader() { verdict::current(worker, &status) } else { None };
         let state = verdict.map(|verdict| verdict.state);
-        let has_failed = u64::from(state == Some(VerdictState::Failed));
-        self.gauge(
-            "backup_unrestorable",
-            "On the leader, whether a restore would fail or lack stored writes",
-            has_failed,
-        );
-        let is_unknown = u64::from(matches!(state, Some(VerdictState::Unverified | VerdictState::KeyUnproven)));
-        self.gauge(
-            "backup_unverified",
-            "On the leader, whether the backups or their saved key are not verified",
-            is_unknown,
-        );
+        let help = "On the leader, whether a restore would fail or lack stored writes";
+        self.flag("backup_unrestorable", help, state == Some(VerdictState::Failed));
+        let is_unknown = matches!(state, Some(VerdictState::Unverified | VerdictState::KeyUnproven));
+        let help = "On the leader, whether the backups or their saved key are not verified";
+        self.flag("backup_unverified", help, is_unknown);
 
         let (time, failed, seconds) =
             status.rehearsal.map(|last| (last.time.seconds(), last.error.is_some(), last.seconds)).unwrap_or_default();
         self.gauge("rehearsal_last_timestamp_seconds", "End time of the last rehearsal", time);
         self.gauge("rehearsal_last_duration_seconds", "Duration of the last rehearsal", seconds);
-        self.gauge("rehearsal_failed", "Whether the last rehearsal failed", u64::from(failed));
+        self.flag("rehearsal_failed", "Whether the last rehearsal failed", failed);
     }
 }

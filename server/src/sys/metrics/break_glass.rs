@@ -6,9 +6,8 @@ use super::{Collector, Gauges};
 
 impl Collector {
     pub(super) fn break_glass(&mut self, worker: &Worker, gauges: &Gauges) {
-        let metrics = keyward_break_glass::metrics::get(worker);
-        let events = metrics.events.map(|(event, count)| ([("event", event)], count));
-        self.counters("break_glass", "Events of emergency accesses that this node wrote as the leader", events);
+        let help = "Events of emergency accesses that this node wrote as the leader";
+        self.counters_by("event", "break_glass", help, keyward_break_glass::metrics::get(worker).events);
         self.gauge("break_glass_active", "Emergency accesses that are active", gauges.emergencies_active);
         self.gauge("break_glass_overdue", "Emergency accesses whose review is overdue", gauges.emergencies_overdue);
     }

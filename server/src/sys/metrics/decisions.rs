@@ -54,11 +54,11 @@ impl Collector {
         let version = worker.tables().map_or(0, |tables| tables.rules.version);
         self.gauge("policy_version", "Version of the active rules", version);
         let help = "Whether this node lacks enforcement settings of its cluster";
-        self.gauge("enforcement_weaker", help, u64::from(enforcement::is_weaker(worker)));
+        self.flag("enforcement_weaker", help, enforcement::is_weaker(worker));
         let settings = &app.config.enforcement;
         let is_open = settings.require_bound_tokens_class.is_some() && !settings.require_bound_administration;
         let help = "Whether values need a bound token, and changes that widen access do not";
-        self.gauge("unbound_administration", help, u64::from(is_open));
+        self.flag("unbound_administration", help, is_open);
         self.counter("rule_denies", "Requests denied by a rule", decisions.forbidden.get());
         self.counter("rule_errors", "Requests denied because a rule could not be evaluated", decisions.failed.get());
         let help = "Guard checks that would have denied a request in strict mode";
@@ -104,8 +104,7 @@ impl Collector {
 
     pub(super) fn proofs(&mut self, app: &App) {
         let proofs = app.state::<Proofs>();
-        let failures = proofs.failures().map(|(step, count)| ([("step", step)], count));
-        self.counters("dpop_failures", "Rejected DPoP proofs, by failed check", failures);
+        self.counters_by("step", "dpop_failures", "Rejected DPoP proofs, by failed check", proofs.failures());
         // Alert rules of earlier releases take any increase of this metric for a replayed proof.
         self.counters("replay_detected", "Replayed DPoP proofs", [([("kind", "dpop")], proofs.replayed.get())]);
         self.gauge("replay_store_entries", "DPoP proofs in the replay cache", proofs.cached_count());

@@ -32,11 +32,10 @@ impl NodeState for ActiveGrants {}
 
 impl Collector {
     pub(super) fn grants(&mut self, worker: &Worker, totals: &Totals, gauges: &Gauges) {
-        let events = worker.app.state::<GrantState>().counts.all().map(|(event, count)| ([("event", event)], count));
-        self.counters("grant_events", "Grants issued and presented, by outcome", events);
-        let replays =
-            Replay::ALL.iter().map(|&kind| ([("kind", kind.name())], totals.count(|shard| Some(&shard.replays[kind]))));
-        self.counters("grant_replays", "Requests that repeated the issue or the use of a grant", replays);
+        let events = worker.app.state::<GrantState>().counts.all();
+        self.counters_by("event", "grant_events", "Grants issued and presented, by outcome", events);
+        let replays = Replay::ALL.iter().map(|&kind| (kind.name(), totals.count(|shard| Some(&shard.replays[kind]))));
+        self.counters_by("kind", "grant_replays", "Requests that repeated the issue or the use of a grant", replays);
 
         // If the node is sealed or the state unreadable, other metrics report it.
         let active = active(worker).ok().map(|count| ([("tenant", Tenant::DEFAULT.name())], count + gauges.grants));

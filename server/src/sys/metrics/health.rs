@@ -12,10 +12,10 @@ impl Collector {
     pub(super) fn health(&mut self, health: &NodeHealth, status: &Status) {
         // An uninitialised node leads only its own empty log.
         let leader = if health.has(Condition::Uninitialised) { None } else { status.leader };
-        let leads = u64::from(leader == Some(status.node_id) && !health.has(Condition::Sealed));
-        self.gauge("leads", "Whether this node is the unsealed leader", leads);
-        self.gauge("leader_known", "Whether this node has a known leader", u64::from(leader.is_some()));
-        self.gauge("serving", "Whether this node passes its health check", u64::from(health.serves()));
+        let leads = leader == Some(status.node_id) && !health.has(Condition::Sealed);
+        self.flag("leads", "Whether this node is the unsealed leader", leads);
+        self.flag("leader_known", "Whether this node has a known leader", leader.is_some());
+        self.flag("serving", "Whether this node passes its health check", health.serves());
         // These end by themselves, and need no series at other times.
         let passing = [Condition::NotReached, Condition::NewAddress];
         let is_listed = |one: &&Condition| health.has(**one) || !passing.contains(*one);

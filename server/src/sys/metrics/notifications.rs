@@ -2,10 +2,8 @@
 
 use keyward_core::runtime::worker::Worker;
 use keyward_notifications::status;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 
-use super::{Collector, Gauges, Labels};
+use super::{Collector, Gauges};
 
 impl Collector {
     pub(super) fn notifications(&mut self, worker: &Worker, gauges: &Gauges) {
@@ -16,11 +14,8 @@ impl Collector {
         self.gauge("notifications_oldest_seconds", "Age of the oldest notification that waits", oldest_s);
         self.gauge("notifications_dropped", "Notifications that the present channels have lost", dropped);
 
-        let calls = Family::<Labels, Counter>::default();
         let (succeeded, failed) = status::calls(&worker.app);
-        for (outcome, count) in [("success", succeeded), ("failure", failed)] {
-            calls.get_or_create(&vec![("outcome", outcome.to_owned())]).inc_by(count);
-        }
-        self.0.register("notifications_calls", "Calls of notification channels", calls);
+        let calls = [("success", succeeded), ("failure", failed)];
+        self.counters_by("outcome", "notifications_calls", "Calls of notification channels", calls);
     }
 }

@@ -16,16 +16,16 @@ impl Collector {
         let waits = obstacle == Some(Obstacle::Sink);
         let fails = matches!(obstacle, Some(Obstacle::Failed(_)));
         self.counter("audit_retention_removed", "Audit files that retention removed", retention.removed());
-        self.gauge("audit_retention_waiting", "Whether a sink lacks a file that is due", u64::from(waits));
-        self.gauge("audit_retention_failing", "Whether an error keeps a file that is due", u64::from(fails));
+        self.flag("audit_retention_waiting", "Whether a sink lacks a file that is due", waits);
+        self.flag("audit_retention_failing", "Whether an error keeps a file that is due", fails);
         let fails = app.state::<ArchiveProgress>().is_failing.load(Ordering::Relaxed);
-        self.gauge("audit_archive_failing", "Whether audit files cannot be archived", u64::from(fails));
+        self.flag("audit_archive_failing", "Whether audit files cannot be archived", fails);
     }
 
     pub(super) fn audit_trees(&mut self, app: &App) {
-        let refused = u64::from(TreeHealth::has_refusal(app));
-        let fails = u64::from(TreeHealth::is_failing(app));
-        self.gauge("audit_checkpoint_refused", "Whether a checkpoint was refused in the last hour", refused);
-        self.gauge("audit_tree_failing", "Whether an error prevents proofs or cosignatures", fails);
+        let refused = TreeHealth::has_refusal(app);
+        self.flag("audit_checkpoint_refused", "Whether a checkpoint was refused in the last hour", refused);
+        let fails = TreeHealth::is_failing(app);
+        self.flag("audit_tree_failing", "Whether an error prevents proofs or cosignatures", fails);
     }
 }

@@ -13,7 +13,7 @@ use keyward_secrets::engines::external;
 
 use super::Collector;
 
-const CLASSIFICATION_NAMES: [&str; CLASSIFICATIONS] = ["0", "1", "2", "3", "4"];
+pub(super) const CLASSIFICATION_NAMES: [&str; CLASSIFICATIONS] = ["0", "1", "2", "3", "4"];
 
 impl Collector {
     pub(super) fn reads(&mut self, app: &App, totals: &Totals) {

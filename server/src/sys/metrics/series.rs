@@ -31,6 +31,17 @@ impl Collector {
         self.0.register(name, help, Series(MetricType::Counter, series.collect()));
     }
 
+    /// Counters with one label.
+    pub(super) fn counters_by(
+        &mut self,
+        label: &'static str,
+        name: &str,
+        help: &str,
+        counts: impl IntoIterator<Item = (&'static str, u64)>,
+    ) {
+        self.counters(name, help, counts.into_iter().map(|(value, count)| ([(label, value)], count)));
+    }
+
     pub(super) fn gauges<const N: usize>(
         &mut self,
         name: &str,

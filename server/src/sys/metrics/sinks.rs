@@ -44,7 +44,6 @@ impl Collector {
         self.gauge("audit_stream_lag_records", "Audit records not yet copied to the audit stream", behind);
         self.gauge("audit_buffer_bytes", "Size of the audit records that wait for a sink", status.buffer_bytes);
         self.gauge("audit_buffer_max_bytes", "Size at which requests are refused", status.buffer_max_bytes);
-        let is_stopped = u64::from(status.stopped.is_some());
-        self.gauge("audit_stopped", "Whether requests are refused because of the audit sinks", is_stopped);
+        self.flag("audit_stopped", "Whether requests are refused because of the audit sinks", status.stopped.is_some());
     }
 }
