@@ -19,9 +19,11 @@ pub(crate) use self::details::{lacks_mount, lower, server_hints};
 pub(crate) use self::tenants::CLUSTER_ONLY;
 use super::rule;
 
+const WRONG_KEYS: &str = "the key material does not open this server; the shares given so far were discarded";
 /// The hint for keys that may belong to another seal than the one that was tried.
 const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, name it: -with=recovery";
 
+const LOG_IN: &str = "log in: `keyward login`, or set KEYWARD_TOKEN; another server needs `keyward login -address=URL`";
 const LOG_IN_AGAIN: &str = "log in again: `keyward login`";
 
 /// The message and hints for an error response.
@@ -82,13 +84,10 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         400 if server_message.contains(texts::ROOT_GENERATION_ABORTED)
             || server_message.contains(texts::ROOT_KEY_UNREADABLE) =>
         {
-            (
-                "the key material does not open this server; the shares given so far were discarded".into(),
-                vec!["give all of them again".into(), OTHER_SEAL.into()],
-            )
+            (WRONG_KEYS.into(), vec!["give all of them again".into(), OTHER_SEAL.into()])
         }
         400 if server_message.contains(texts::KEYS_UNDECRYPTABLE) => (
-            "the key material does not open this server; the shares given so far were discarded".into(),
+            WRONG_KEYS.into(),
             // A further line says that the root key was rotated.
             refusal
                 .errors
@@ -148,8 +147,8 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
 
 /// Whether the error comes from an external store rather than from the server.
 fn is_about_store(refusal: &Refusal) -> bool {
-    let has_message = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
-    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || has_message(texts::ANY_STORE)
+    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_"))
+        || refusal.mentions(texts::ANY_STORE)
 }
 
 fn hint_of_store(refusal: &Refusal) -> String {
@@ -163,16 +162,10 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         TokenSent::Yes(origin) => origin.as_deref(),
         TokenSent::No => {
             let path = refusal.path.strip_prefix(MOUNT_LOOKUP).unwrap_or(&refusal.path);
-            return (
-                format!("`{path}` needs a token, and none was sent"),
-                vec![
-                    "log in: `keyward login`, or set KEYWARD_TOKEN; another server needs `keyward login -address=URL`"
-                        .into(),
-                ],
-            );
+            return (format!("`{path}` needs a token, and none was sent"), vec![LOG_IN.into()]);
         }
     };
-    let token = origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
+    let token = token_from(origin);
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP) {
         if server_message.contains(texts::PREFLIGHT) {
             return (
@@ -184,7 +177,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
                 ],
             );
         }
-        return invalid_token(&token, origin, path);
+        return invalid_token(origin, path);
     }
 
     // The server says this of the token in the body, and only after it accepted the caller's.
@@ -203,7 +196,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     if refusal.is_about_token() {
         // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
-        return if is_wrapping { invalid_wrapping_token() } else { invalid_token(&token, origin, &refusal.path) };
+        return if is_wrapping { invalid_wrapping_token() } else { invalid_token(origin, &refusal.path) };
     }
 
     // A policy for this path itself would have no effect.
@@ -253,6 +246,10 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     (if server_message.is_empty() { "permission denied".into() } else { server_message.to_owned() }, Vec::new())
 }
 
+fn token_from(origin: Option<&str>) -> String {
+    origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"))
+}
+
 /// The message for an expired or used wrapping token.
 fn invalid_wrapping_token() -> (String, Vec<String>) {
     (
@@ -268,14 +265,14 @@ pub(crate) fn is_ended_login(refusal: &Refusal) -> bool {
 }
 
 /// The message for an invalid token. A variable overrides the stored token, so logging in again would not help then.
-fn invalid_token(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<String>) {
+fn invalid_token(origin: Option<&str>, path: &str) -> (String, Vec<String>) {
     let hint = match origin.filter(|origin| !origin.starts_with('~')) {
         Some(variable) => {
             format!("{variable} overrides the token that `keyward login` stores: unset it, or set it to another token")
         }
         None => format!("{LOG_IN_AGAIN}, or set KEYWARD_TOKEN"),
     };
-    (format!("{token} is unknown, expired or revoked; `{path}` was not touched"), vec![hint])
+    (format!("{} is unknown, expired or revoked; `{path}` was not touched", token_from(origin)), vec![hint])
 }
 
 /// The message for an unsupported mount type. The server's wording suggests that a plugin could be installed.

@@ -46,7 +46,7 @@ impl Destination {
 
         let value = body.get_mut("data").and_then(Value::as_object_mut).and_then(|data| data.remove(field));
         let bytes = value.as_ref().and_then(Value::as_str).and_then(decode);
-        let bytes = bytes.ok_or_else(|| CliError::Unexpected(format!("it has no valid `{field}`")))?;
+        let bytes = bytes.ok_or_else(|| CliError::missing_field(field))?;
         let path = self.out.as_deref().unwrap_or(Path::new("-"));
         if let Some(stream) = file::own_output(path)? {
             if field == "plaintext" {

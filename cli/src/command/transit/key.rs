@@ -133,14 +133,13 @@ impl Key {
             return CliError::Absent("the input is larger than this server accepts".into(), Some(way_out.to_owned()));
         }
 
-        let hint = &mut refusal.details.hint;
-        if refusal.errors.iter().any(|error| error.contains(texts::NOT_AUTHENTIC)) {
-            *hint = Some(
+        if refusal.mentions(texts::NOT_AUTHENTIC) {
+            refusal.details.hint = Some(
                 "the ciphertext was changed, or made with another key, another -context or other -associated-data"
                     .into(),
             );
-        } else if refusal.errors.iter().any(|error| error.contains(texts::MISSING_CONTEXT)) {
-            *hint = Some("give it with -context".into());
+        } else if refusal.mentions(texts::MISSING_CONTEXT) {
+            refusal.details.hint = Some("give it with -context".into());
         } else if is_denied_by_policy(&refusal) {
             refusal.details.hint = Some(format!(
                 "it needs `update` there, and the key must exist: `keyward read {}`",

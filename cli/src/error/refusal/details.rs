@@ -5,7 +5,7 @@ use keyward_api::texts::IN_ACL_POLICY;
 use keyward_model::text::printable;
 use keyward_sdk::{Refusal, TokenSent};
 
-use super::invalid_token;
+use super::{LOG_IN, invalid_token};
 
 /// The server's hint, and the commands that allow a denied request and that explain it.
 pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
@@ -34,14 +34,10 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
 
     Some(match (code, &refusal.token) {
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
-            let token =
-                origin.as_ref().map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
-            invalid_token(&token, origin.as_deref(), &refusal.path)
+            invalid_token(origin.as_deref(), &refusal.path)
         }
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::No) => {
-            let hint =
-                "log in: `keyward login`, or set KEYWARD_TOKEN; another server needs `keyward login -address=URL`";
-            ("this needs a token, and none was sent".into(), vec![hint.into()])
+            ("this needs a token, and none was sent".into(), vec![LOG_IN.into()])
         }
         ("ACCESS_DENIED", _) => {
             let cause = refusal.details.detail.as_deref().filter(|_| refusal.details.items.is_empty()).map(printable);
