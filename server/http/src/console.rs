@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use tower_service::Service as _;
 
 use crate::forward::{self, RequestLine};
-use crate::tenant;
+use crate::{empty, tenant};
 
 /// Maximum size of a response of the API that the console reads. Exceeding the limit gives 502.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -111,12 +111,6 @@ pub async fn call_locally(worker: &Rc<Worker>, browser: Option<&Request>, call: 
         Ok(body) => Response::from_parts(parts, body.to_bytes()),
         Err(_) => empty(StatusCode::BAD_GATEWAY),
     }
-}
-
-fn empty(status: StatusCode) -> Response<Bytes> {
-    let mut response = Response::default();
-    *response.status_mut() = status;
-    response
 }
 
 /// This node, as the console sees it. Requests cross a channel, because a [`Worker`] is tied to its thread.

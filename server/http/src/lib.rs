@@ -22,3 +22,9 @@ mod socket;
 mod spans;
 
 pub use console::call_locally;
+
+fn empty<B: Default>(status: http::StatusCode) -> http::Response<B> {
+    let mut response = http::Response::default();
+    *response.status_mut() = status;
+    response
+}

@@ -65,7 +65,7 @@ use crate::serial::Mailbox;
 use crate::socket::Socket;
 use crate::spans::{self, RequestSpan};
 use crate::tenant::Selection;
-use crate::{authzen, console, forwarded_for, pki_listener, proxy_protocol, routes, tenant};
+use crate::{authzen, console, empty, forwarded_for, pki_listener, proxy_protocol, routes, tenant};
 
 /// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded. Unoptimised, Cedar needs
 /// about 100 KiB for each level of an expression.
@@ -399,11 +399,9 @@ where
     let handler = RefCell::new(Box::pin(async {
         loop {
             let request = mailbox.receive().await;
-            let mut response = respond(&client, request).await;
-            if should_release(&client.worker, response.status().as_u16()) {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            }
-            mailbox.send(response);
+            let response = respond(&client, request).await;
+            let is_last = should_release(&client.worker, response.status().as_u16());
+            mailbox.send(if is_last { closing(response) } else { response });
         }
     }));
     // Detached here, because hyper reads again before it polls the handler.
@@ -517,7 +515,8 @@ async fn handle(
     }
 
     if head_bytes(parts) > worker.app.config.limits.header_bytes_max {
-        return head_too_large();
+        // The same response as hyper's own.
+        return closing(empty(http::StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE));
     }
 
     let is_for_pki = worker.app.config.listener(peer.listener).pki_url.is_some();
@@ -576,9 +575,7 @@ async fn handle(
         },
         Err(EarlyResponse::Unprintable) => {
             drop(pep::reject_malformed(worker, id, source, api, Refusal::MalformedSilent).await);
-            let mut response = Response::new(Body::default());
-            *response.status_mut() = http::StatusCode::BAD_REQUEST;
-            return response;
+            return empty(http::StatusCode::BAD_REQUEST);
         }
         Err(EarlyResponse::BadEscape) => {
             drop(pep::reject_malformed(worker, id, source, api, Refusal::MalformedSilent).await);
@@ -620,10 +617,7 @@ fn head_bytes(parts: &Parts) -> usize {
     parts.method.as_str().len() + target + 12 + fields.sum::<usize>()
 }
 
-/// The same response as hyper's own: 431 without a body, closing the connection.
-fn head_too_large() -> Response<Body> {
-    let mut response = Response::new(Body::default());
-    *response.status_mut() = http::StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+fn closing(mut response: Response<Body>) -> Response<Body> {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
@@ -657,6 +651,8 @@ async fn read(
     let limits = &worker.app.config.limits;
     let gate = &worker.app.gate;
     let mut reservation = gate.body_reservation(is_authenticated);
+    let timeout = Duration::from_secs(limits.body_timeout_s);
+    let too_slow = |_| Refusal::malformed("the body took too long to arrive");
 
     if parts.version == Version::HTTP_11 && parts.headers.get_all(header::HOST).iter().count() != 1 {
         return Err(Refusal::malformed("a request must have exactly one Host header").into());
@@ -671,9 +667,8 @@ async fn read(
         return Ok(complete(request.with_upload(Upload::new(body), parts.uri.query().unwrap_or_default())));
     } else if is_relayed(&parts.method, &parts.uri) {
         let upload = Upload::new(body);
-        let timeout = Duration::from_secs(limits.body_timeout_s);
         let first = Box::pin(tokio::time::timeout(timeout, upload.read_head(gate, &mut reservation))).await;
-        let first = first.map_err(|_| Refusal::malformed("the body took too long to arrive"))??;
+        let first = first.map_err(too_slow)??;
         let first = request::arn::resolve(worker.app.barrier.tenant().name(), &mut parts.uri, first);
         let first = keyward_core::pipeline::short_paths::resolve(worker, parts, first);
         let head = head(&parts.method, &parts.uri)?;
@@ -686,11 +681,7 @@ async fn read(
         if body.size_hint().lower() > bytes_max as u64 {
             return Err(Refusal::TooLarge.into());
         }
-        let collected = collect(body, bytes_max, gate, &mut reservation);
-        match tokio::time::timeout(Duration::from_secs(limits.body_timeout_s), collected).await {
-            Ok(collected) => collected?,
-            Err(_) => return Err(Refusal::malformed("the body took too long to arrive").into()),
-        }
+        tokio::time::timeout(timeout, collect(body, bytes_max, gate, &mut reservation)).await.map_err(too_slow)??
     };
 
     let body = request::arn::resolve(worker.app.barrier.tenant().name(), &mut parts.uri, body);
@@ -740,11 +731,8 @@ fn rejection(refusal: &Refusal, id: Id, api: Api, head: bool) -> Response<Body> 
         Api::Native | Api::Translated => error_response::problem(id, false, refusal),
         Api::Vault => error_response::vault_error(&refusal.parts()),
     };
-    let mut response = reply.into_response(id, head);
-    if *refusal == Refusal::TooLarge {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    }
-    response
+    let response = reply.into_response(id, head);
+    if *refusal == Refusal::TooLarge { closing(response) } else { response }
 }
 
 fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
@@ -762,9 +750,7 @@ fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
 /// The response of Go's HTTP server to a malformed request.
 fn bad_request(head: bool) -> Response<Body> {
     let page = ResponseBody::Text("text/plain; charset=utf-8", b"400 Bad Request".to_vec());
-    let mut response = ApiResponse::new(400, page).into_response(Id::ZERO, head);
-    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    response
+    closing(ApiResponse::new(400, page).into_response(Id::ZERO, head))
 }
 
 fn escape_html(text: &str) -> String {
