@@ -68,7 +68,7 @@ pub struct AclRoute {
 }
 
 /// The versions and the schedule of a resource, for reports and metrics. It contains no value.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Standing {
     /// The id under which the engine counts its reads; `None` if the enforcement point counts them by name.
     pub id: Option<Id>,

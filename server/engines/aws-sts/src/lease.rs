@@ -60,7 +60,7 @@ pub async fn issue(
 /// The handler of `creds/<role>` and `sts/<role>`.
 pub(crate) async fn creds(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let params = context.params;
-    let text = |field: &str| params.string(field).map(|text| text.unwrap_or_default().into_owned());
+    let text = |field: &str| params.text(field).map(String::from);
     let options =
         Options { role_arn: text("role_arn")?, session_name: text("role_session_name")?, mfa_code: text("mfa_code")? };
     let role = ROLES.parsed(context.worker, context.mount()?.id, name)?;

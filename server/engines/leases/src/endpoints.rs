@@ -15,9 +15,7 @@ use keyward_core::identity::scopes::Scope::SecretsLease;
 use keyward_core::identity::token::{self, Session};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{
-    AuditSpec, Effect, Endpoint, Handler, SYS_QUERY, SYS_READ, Safeguard, ScopeRule,
-};
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, SYS_READ, Safeguard, ScopeRule};
 use keyward_core::pipeline::listing;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
@@ -67,27 +65,20 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.leases.count",
         pattern: "leases/count",
-        scopes: ScopeRule::AnyOf(&[SecretsLease]),
-        family: Some(RouteFamily::Leases),
         handler: Handler::Async(|context, _| Box::pin(queue::count(context))),
-        ..SYS_READ
+        ..READ
     },
     Endpoint {
         name: "sys.leases",
         pattern: "leases",
-        scopes: ScopeRule::AnyOf(&[SecretsLease]),
-        family: Some(RouteFamily::Leases),
         handler: Handler::Async(|context, _| Box::pin(queue::list(context))),
-        ..SYS_READ
+        ..READ
     },
 ];
 
-const QUERY: Endpoint = Endpoint {
-    scopes: ScopeRule::AnyOf(&[SecretsLease]),
-    family: Some(RouteFamily::Leases),
-    audit: AuditSpec::system("lease"),
-    ..SYS_QUERY
-};
+const READ: Endpoint =
+    Endpoint { scopes: ScopeRule::AnyOf(&[SecretsLease]), family: Some(RouteFamily::Leases), ..SYS_READ };
+const QUERY: Endpoint = Endpoint { verbs: &[Operation::Update], audit: AuditSpec::system("lease"), ..READ };
 const RENEW: Endpoint = Endpoint {
     effect: Effect::Neutral,
     fields: &[Field::text("lease_id"), Field::duration("increment")],
@@ -99,15 +90,12 @@ const RENEW: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 const REVOKE: Endpoint = Endpoint {
-    effect: Effect::Neutral,
     is_essential: true,
     fields: &[Field::text("lease_id"), Field::bool("sync")],
-    scopes: ScopeRule::AnyOf(&[SecretsLease]),
-    family: Some(RouteFamily::Leases),
     audit: AuditSpec { object: Some("lease"), ..AuditSpec::new(EventKind::TokenRevoked, "revoke", "token") },
     lease: Some(|worker, params, id| access(worker, params, id, Action::RevokeLease)),
     handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
-    ..Endpoint::WRITE
+    ..RENEW
 };
 const REVOKE_PREFIX: Endpoint = Endpoint {
     verb: "revoke_prefix",

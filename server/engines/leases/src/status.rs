@@ -119,15 +119,13 @@ pub(crate) fn backlogs(worker: &Worker) -> Result<Vec<(Vec<u8>, System)>, Refusa
     Ok(stored.into_iter().map(|row| row.key).zip(systems).collect())
 }
 
-/// Visits the leases to revoke, until `visit` returns false.
-pub(crate) async fn each_entry(worker: &Worker, mut visit: impl FnMut(Entry) -> bool) -> Result<(), Refusal> {
+/// Visits the leases to revoke.
+pub(crate) async fn each_entry(worker: &Worker, mut visit: impl FnMut(Entry)) -> Result<(), Refusal> {
     for (key, system) in backlogs(worker)? {
         for group in [WAITING, QUEUED] {
             let mut pages = rows::walk_group(worker, [group, &key].concat());
             while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
-                if !page.into_iter().all(|lease| visit(Entry::new(lease, &system))) {
-                    return Ok(());
-                }
+                page.into_iter().for_each(|lease| visit(Entry::new(lease, &system)));
             }
         }
     }

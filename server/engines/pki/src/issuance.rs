@@ -58,11 +58,6 @@ pub(crate) struct Signer<'a> {
     pub(crate) urls: Urls,
 }
 
-/// Checks names against a role, for a caller without an identity. The error is a text for the caller.
-pub(crate) fn check_names(role: &Role, names: &Names) -> Result<(), String> {
-    limits::check_names(role, None, names)
-}
-
 /// For fuzzing: reads a CSR, or a text as a host name and as a URI. Returns the host names if a role for the
 /// subdomains of `domain` allows them.
 pub fn names_allowed_below(domain: &str, input: &[u8]) -> Option<Vec<String>> {
@@ -77,7 +72,7 @@ pub fn names_allowed_below(domain: &str, input: &[u8]) -> Option<Vec<String>> {
     };
     let allowed_domains = vec![domain.to_owned()];
     let role = Role { allowed_domains, allow_subdomains: true, allow_localhost: false, ..Role::default() };
-    check_names(&role, &names).ok().map(|()| names.dns)
+    limits::check_names(&role, None, &names).ok().map(|()| names.dns)
 }
 
 /// Issues for exactly these names, if the role allows them. Of the request only the key and the signature count.

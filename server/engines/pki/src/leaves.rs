@@ -132,7 +132,7 @@ pub(crate) async fn create(context: &Context<'_>, mode: Mode, role_name: &str) -
     let requester = Requester::of(context)?;
     let stored = new.to_store(Some(role_name).filter(|name| !name.is_empty()), &requester);
 
-    Ok(match certificates::commit(context, &stored, role.generate_lease, &|_| Ok(())).await? {
+    Ok(match certificates::commit(context, &stored, role.generate_lease).await? {
         Some(lease) => lease.add_to(response),
         None => response,
     })

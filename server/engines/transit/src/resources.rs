@@ -77,16 +77,12 @@ fn standings(worker: &Worker, mount: Id, folder: &str) -> Result<Vec<(String, St
     for name in folder::names(worker, mount, folder)? {
         let Some(key) = rows::KEYS.find(worker, mount, &name)? else { continue };
         let standing = Standing {
-            id: None,
             current: Some(key.latest_version.into()),
             in_use: (key.min_decryption_version..key.latest_version).map(u64::from).collect(),
             rotated: Some(key.rotated),
-            moved: None,
             due: key.due(),
             is_overdue: key.due().is_some_and(|due| due.plus_seconds(GRACE_S) < now),
-            is_failed: false,
-            waits_since: None,
-            cause: None,
+            ..Standing::default()
         };
         all.push((name, standing));
     }

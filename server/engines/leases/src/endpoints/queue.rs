@@ -58,7 +58,6 @@ pub(super) async fn count(context: &Context<'_>) -> Result<ApiResponse, Refusal>
             if kind.includes(&entry) {
                 *counts.entry(accessor(&tables.mounts, entry.lease.mount)).or_default() += 1;
             }
-            true
         })
         .await?;
     }
@@ -88,7 +87,6 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         if oldest.len() > limit {
             oldest.pop_last();
         }
-        true
     })
     .await?;
 

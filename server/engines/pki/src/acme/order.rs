@@ -136,7 +136,7 @@ pub(super) async fn create(directory: &Directory<'_>, signer: &Account, payload:
         parse_identifiers(payload)?.into_iter().map(|name| Authorization::new(name, entropy)).collect();
     let order =
         Order { id: directory.random_id(), expires_s: directory.now_s + DAY_S, authorizations, certificate: None };
-    issuance::check_names(&directory.role, &order.names())
+    issuance::limits::check_names(&directory.role, None, &order.names())
         .map_err(|why| Failure::new(400, "rejectedIdentifier", why))?;
 
     // An ACME client sees no warning.

@@ -33,21 +33,16 @@ pub static LEASES: Backend = Backend {
 };
 
 /// Stores a certificate as the request's write. Pass the response through [`Terms::add_to`] if there is a lease.
-/// `check` runs in the same command.
 pub(crate) async fn commit(
     context: &Context<'_>,
     new: &NewCertificate<'_>,
     generate_lease: bool,
-    check: &dyn Fn(&mut Draft<'_>) -> Result<(), Refusal>,
 ) -> Result<Option<Terms>, Refusal> {
     let mount = context.mount()?;
 
     // Encoded outside the barrier's lock.
     let (key, body) = new.row(&*context.keys()?, mount.id)?;
-    let insert = |draft: &mut Draft<'_>| {
-        check(draft)?;
-        stored::insert(draft, mount.id, &key, &body)
-    };
+    let insert = |draft: &mut Draft<'_>| stored::insert(draft, mount.id, &key, &body);
     if !generate_lease {
         return context.write(insert).await.map(|()| None);
     }

@@ -15,7 +15,8 @@ use crate::x509::{KeyKind, Names, TIME_MAX, format_time, parse_time};
 /// The most names in a certificate. Each is compared with each pattern of the role.
 const CERTIFICATE_NAMES_MAX: usize = 1000;
 
-pub(super) fn check_names(role: &Role, caller: Option<&Subject>, names: &Names) -> Result<(), String> {
+/// The error is a text for the caller.
+pub(crate) fn check_names(role: &Role, caller: Option<&Subject>, names: &Names) -> Result<(), String> {
     let Names { common_name, serial_number, user_ids, dns, emails, ips, uris, others } = names;
     if user_ids.len() + dns.len() + emails.len() + ips.len() + uris.len() + others.len() > CERTIFICATE_NAMES_MAX {
         return Err(format!("a certificate has at most {CERTIFICATE_NAMES_MAX} names"));
