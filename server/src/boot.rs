@@ -14,7 +14,7 @@ pub mod recovery;
 pub mod repair;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -29,7 +29,6 @@ use keyward_core::error::Refusal;
 use keyward_core::error::failure::Failure;
 use keyward_core::formats;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::events::Events;
 use keyward_core::runtime::observer::{ApplyObserver, Observed};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::{EventKind, EventOutcome, RaftPosition};
@@ -135,6 +134,12 @@ pub enum BootError {
     Start(Refusal),
 }
 
+impl BootError {
+    fn file(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        |source| Self::File { path: path.into(), source }
+    }
+}
+
 impl From<KeyFileError> for BootError {
     fn from(error: KeyFileError) -> Self {
         match error {
@@ -197,7 +202,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
     config.seal.check_key_services(&clock).map_err(ConfigError::Value)?;
-    create_dir(&config.data)?;
+    files::create_private_dir(&config.data).map_err(BootError::file(&config.data))?;
     files::exclude_from_git(&config.data);
     update_waiting_marker(&config)?;
 
@@ -208,10 +213,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     recovery::clear_aborted_restore(&config.data)?;
 
     let identity = Identity::load(&config.data, &*entropy)?;
-    config
-        .audit
-        .store_compression_default(&config.data)
-        .map_err(|source| BootError::File { path: config.data.clone(), source })?;
+    config.audit.store_compression_default(&config.data).map_err(BootError::file(&config.data))?;
     config.audit.compress = Some(config.audit.compresses(&config.data));
 
     let previous_name = identity::last_name(&config.data);
@@ -292,7 +294,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     // Check before appending: replaying the Raft log would restore some missing records and hide a truncation.
     audit_heads::check_own(&journal, &store.reader()?).map_err(BootError::AuditTruncated)?;
     replay_missing_audit_records(&node, applied_index, &observed.write_recorder)?;
-    reload_events(&node, applied_index, &observed.events)?;
+    // Watchers resume from their position before the restart.
+    observed.events.load_from_log(applied_index, |range| node.read_commands(range)).map_err(BootError::file("log"))?;
     let barrier = Arc::new(Barrier::new(node, Arc::clone(&clock), Arc::clone(&entropy), generations, keys));
 
     // A backup restored without keys can only be unsealed by the key files of its original nodes.
@@ -333,7 +336,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     keyward_telemetry::start(&app, entropy).map_err(|error| ConfigError::Value(error.to_string()))?;
     keyward_core::authorization::tickets::check_settings(&app).map_err(ConfigError::Value)?;
     keyward_core::runtime::remote::check_settings(&app).map_err(ConfigError::Value)?;
-    keyward_usage::start(&app).map_err(|source| BootError::File { path: app.config.data.join("usage"), source })?;
+    keyward_usage::start(&app).map_err(BootError::file(app.config.data.join("usage")))?;
 
     let app = Arc::new(app.with_tls(tls));
     let made = with_local_worker(&app, async |worker| {
@@ -347,8 +350,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         made.map_or((None, None), |made| (Some(made.root_token), made.keys.into_iter().next()));
 
     // After the first records, which a development server must be able to write whatever its sinks do.
-    keyward_sinks::start(&app).map_err(|source| BootError::File { path: "thread".into(), source })?;
-    load_rules(&app).map_err(|source| BootError::File { path: "thread".into(), source })?;
+    keyward_sinks::start(&app).map_err(BootError::file("thread"))?;
+    load_rules(&app).map_err(BootError::file("thread"))?;
 
     let (stop, stopping) = watch::channel(false);
     let serving = ServeContext { app: Arc::clone(&app), runs_jobs: false, stop: stopping };
@@ -363,7 +366,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
                     tracing::error!(error = %error, "a worker thread failed");
                 }
             })
-            .map_err(|source| BootError::File { path: "thread".into(), source })?;
+            .map_err(BootError::file("thread"))?;
         workers.push(thread);
     }
 
@@ -508,7 +511,7 @@ fn replay_missing_audit_records(node: &Node, applied_index: u64, outcomes: &Writ
     let missing = outcomes.first_missing()..=applied_index;
     if !missing.is_empty() {
         let mut batch = outcomes.journal().batch();
-        let entries = node.read_commands(missing).map_err(|source| BootError::File { path: "log".into(), source })?;
+        let entries = node.read_commands(missing).map_err(BootError::file("log"))?;
         for (position, commands) in entries {
             let raft_position = RaftPosition { term: position.term, index: position.index };
             outcomes.add_missing(&mut batch, raft_position, commands.iter().map(|command| command.intent.as_slice()));
@@ -518,13 +521,6 @@ fn replay_missing_audit_records(node: &Node, applied_index: u64, outcomes: &Writ
 
     outcomes.finish_startup();
     Ok(())
-}
-
-/// Reloads recent events from the log, so that watchers can resume from their position before the restart.
-fn reload_events(node: &Node, applied_index: u64, events: &Events) -> Result<(), BootError> {
-    events
-        .load_from_log(applied_index, |range| node.read_commands(range))
-        .map_err(|source| BootError::File { path: "log".into(), source })
 }
 
 /// The address under which `cluster.peers` must list this node: the advertised one, or else that of its node port.
@@ -547,7 +543,7 @@ fn update_waiting_marker(config: &Config) -> Result<(), BootError> {
         true if has_peers || pending::exists(data) => Ok(()),
         true => waiting::unmark(data),
     };
-    settled.map_err(|source| BootError::File { path: data.clone(), source })
+    settled.map_err(BootError::file(data))
 }
 
 /// Binds all listeners, and returns the sockets of each worker.
@@ -575,7 +571,7 @@ pub(crate) fn with_local_worker<T>(
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
-        .map_err(|source| BootError::File { path: "runtime".into(), source })?;
+        .map_err(BootError::file("runtime"))?;
     let worker = Worker::new(Arc::clone(app))?;
     runtime.block_on(work(worker))
 }
@@ -632,10 +628,6 @@ async fn prepare_dev(worker: &Worker, dev: &Dev) -> Result<Initialised, BootErro
     };
     let id = Id::random(worker.app.barrier.entropy());
     initialise(worker, id, new_seal, None, Some(dev)).await.map_err(BootError::Start)
-}
-
-fn create_dir(path: &Path) -> Result<(), BootError> {
-    files::create_private_dir(path).map_err(|source| BootError::File { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ impl StoppedNode {
         let status = BackupStatus::load(&reader).map_err(|refusal| ClusterError::Content(refusal.to_string()))?;
 
         let path = self.config.data.join("log");
-        let mut signatures = self.survivor.unapplied_signatures().map_err(|source| BootError::File { path, source })?;
+        let mut signatures = self.survivor.unapplied_signatures().map_err(BootError::file(path))?;
         signatures.push(reader.meta()?.signature);
         Ok(SurvivingData { status, applied: self.remains().applied.unwrap_or(0), signatures })
     }
@@ -189,7 +189,7 @@ impl StoppedNode {
         recovery.save(&self.config.data.join("cluster"))?;
 
         let path = self.config.data.join("log");
-        let result = self.survivor.force_single_member(&address).map_err(|source| BootError::File { path, source });
+        let result = self.survivor.force_single_member(&address).map_err(BootError::file(path));
         record(if result.is_ok() { EventOutcome::Success } else { EventOutcome::Error })?;
         result.map(|()| recovery)
     }
@@ -224,8 +224,7 @@ pub(super) fn lock_node(config: &Config) -> Result<Store, BootError> {
         );
     }
 
-    let dir = fs::metadata(config.data.join("state"));
-    let dir = dir.map_err(|source| BootError::File { path: config.data.clone(), source })?;
+    let dir = fs::metadata(config.data.join("state")).map_err(BootError::file(&config.data))?;
     if let Some(why) = owner_mismatch(dir.uid(), rustix::process::geteuid().as_raw()) {
         return refuse(&why);
     }

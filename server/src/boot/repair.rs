@@ -24,5 +24,5 @@ pub fn begin_audit_stream(config: &Config) -> Result<(), BootError> {
 pub fn resend_audit(config: &Config, sink: &str) -> Result<(), BootError> {
     let _lock = lock_node(config)?;
     let path = config.data.join("audit").join(format!("{sink}.position"));
-    fs::remove_file(&path).map_err(|source| BootError::File { path, source })
+    fs::remove_file(&path).map_err(BootError::file(path))
 }

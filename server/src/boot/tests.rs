@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 
 use keyward_core::runtime::observer::Observed;
 use keyward_core::tables::mounts::{Closed, Mount};

@@ -235,7 +235,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::UnsupportedPath);
     }
 
-    let input = context.params.string("input")?.unwrap_or_default();
+    let input = context.params.text("input")?;
     if input.is_empty() {
         return Err(Refusal::malformed("the \"input\" parameter is empty"));
     }
@@ -243,7 +243,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::malformed(format!("unknown audit backend \"{device}/\"")));
     }
 
-    let hash = if context.params.bool("header")? == Some(true) {
+    let hash = if context.params.flag("header")? {
         context.keys()?.references.header_ref(&input)
     } else if input.contains('/') {
         let reference = references_of(context, &input, None)?.into_iter().next().unwrap_or_default();

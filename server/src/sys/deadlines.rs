@@ -114,7 +114,7 @@ fn is_large(worker: &Worker) -> bool {
 }
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let survey_age_s = if context.params.bool("quick")? == Some(true) { reusable_age_s(context.worker) } else { None };
+    let survey_age_s = if context.params.flag("quick")? { reusable_age_s(context.worker) } else { None };
     let groups = if survey_age_s.is_some() { Vec::new() } else { search(context.worker).await? };
 
     let mut due = Vec::new();

@@ -18,7 +18,6 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::MountTable;
 use keyward_core::tables::resources::Resources;
 use keyward_policy::Operation;
-use keyward_state::tenant::directory;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -108,22 +107,13 @@ fn uncovered(mounts: &MountTable, has_controls: bool, tenant: Option<&str>, with
 
 /// Loads no tenant, and leaves out the paths, which belong to the tenants.
 async fn of_tenants(worker: &Worker, with_names: bool) -> Result<Vec<UncoveredMount>, Refusal> {
-    let ids = directory::ids(worker.reader())?;
     let mut found = Vec::new();
-    for id in ids {
-        tokio::task::yield_now().await;
-        let cluster = worker.app.barrier.keyring()?;
-        let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
-        let reader = worker.reader().with_scope(record.tenant.scope());
-        let mounts = MountTable::load(&record.keys(&cluster), &reader, &worker.app)?;
-        found.extend(uncovered(
-            &mounts,
-            has_controls(worker),
-            Some(if with_names { record.tenant.name() } else { "" }),
-            false,
-        ));
-    }
-
+    super::tenants::each(worker, |record, keys, reader| {
+        let name = if with_names { record.tenant.name() } else { "" };
+        found.extend(uncovered(&MountTable::load(keys, reader, &worker.app)?, has_controls(worker), Some(name), false));
+        Ok(())
+    })
+    .await?;
     Ok(found)
 }
 

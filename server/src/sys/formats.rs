@@ -60,7 +60,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 async fn upgrade(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.write_step(check_members).await?;
     let old = old_mounts(context.worker).await?;
-    if !context.params.bool("force")?.unwrap_or(false) {
+    if !context.params.flag("force")? {
         check_access(context.worker, &old).await?;
     }
 
@@ -107,14 +107,11 @@ async fn old_mounts(worker: &Worker) -> Result<Vec<OldMounts>, Refusal> {
     };
 
     let mut found = vec![of(Tenant::DEFAULT, &worker.tables()?.mounts)];
-    let ids = directory::ids(worker.reader())?;
-    for id in ids {
-        tokio::task::yield_now().await;
-        let cluster = worker.app.barrier.keyring()?;
-        let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
-        let reader = worker.reader().with_scope(record.tenant.scope());
-        found.push(of(record.tenant, &MountTable::load(&record.keys(&cluster), &reader, &worker.app)?));
-    }
+    super::tenants::each(worker, |record, keys, reader| {
+        found.push(of(record.tenant, &MountTable::load(keys, reader, &worker.app)?));
+        Ok(())
+    })
+    .await?;
     found.retain(|old| !old.mounts.is_empty());
     Ok(found)
 }

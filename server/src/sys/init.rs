@@ -119,6 +119,7 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         || is_field_set(context, "recovery_shares")?
         || is_field_set(context, "recovery_threshold")?;
     let recovery = || if recovers { share_config(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
+    reject_share_params(context, kind)?;
     let new_seal = match kind {
         SealKind::Shamir => {
             let (shares, threshold) = share_config(context, "secret_shares", "secret_threshold")?
@@ -126,13 +127,11 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             NewSeal::Shamir { shares, threshold }
         }
         SealKind::KeyFile => {
-            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             let key = key_file::ensure(&context.worker.app.config, context.worker.app.barrier.entropy())
                 .map_err(|error| Refusal::malformed(error.to_string()))?;
             NewSeal::KeyFile(key)
         }
         SealKind::Passphrase => {
-            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             let passphrase = context.params.string("passphrase")?.filter(|text| !text.is_empty()).ok_or_else(|| {
                 Refusal::malformed("this server is sealed by a passphrase: `passphrase` must be given")
             })?;
@@ -145,7 +144,6 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         | SealKind::Static
         | SealKind::GcpKms
         | SealKind::AzureKeyVault => {
-            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             recovery()?.ok_or_else(|| Refusal::malformed(RECOVERY_REQUIRED))?;
             NewSeal::KeyService(key_services::first_key(&context.worker.app, SealName::parse(kind.name())?).await?)
         }
@@ -189,18 +187,20 @@ fn is_field_set(context: &Context<'_>, field: &str) -> Result<bool, Refusal> {
     Ok(context.params.int(field)?.unwrap_or(0) != 0)
 }
 
-fn reject_share_params(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result<(), Refusal> {
-    if is_field_set(context, fields[0])? || is_field_set(context, fields[1])? {
+fn reject_share_params(context: &Context<'_>, kind: SealKind) -> Result<(), Refusal> {
+    if kind != SealKind::Shamir
+        && (is_field_set(context, "secret_shares")? || is_field_set(context, "secret_threshold")?)
+    {
         let hint = match kind {
-            "keyfile" => {
+            SealKind::KeyFile => {
                 "\nfor shares that unseal this server if its key file is lost, set recovery_shares and recovery_threshold; to unseal \
                  it manually with shares, start it with seal.kind = \"shamir\""
             }
             _ => "",
         };
-        let [shares, threshold] = fields;
         return Err(Refusal::malformed(format!(
-            "parameters {shares},{threshold} not applicable to seal type {kind}{hint}"
+            "parameters secret_shares,secret_threshold not applicable to seal type {}{hint}",
+            kind.name()
         )));
     }
     Ok(())
@@ -209,9 +209,9 @@ fn reject_share_params(context: &Context<'_>, fields: &[&str; 2], kind: &str) ->
 async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::SysUnseal, "administer", "system"));
     let app = &context.worker.app;
-    let migrates = context.params.bool("migrate")?.unwrap_or(false);
+    let migrates = context.params.flag("migrate")?;
 
-    if context.params.bool("reset")?.unwrap_or(false) {
+    if context.params.flag("reset")? {
         if !app.barrier.is_sealed() {
             return Err(Refusal::malformed("vault is unsealed"));
         }

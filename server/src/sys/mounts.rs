@@ -45,6 +45,7 @@ use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value};
 
+use crate::sys::initialise::FIRST_MOUNTS;
 use crate::sys::mounts::closing::Closing;
 
 /// Maximum length of a mount path, in bytes.
@@ -352,7 +353,7 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     if auth && mount_path == "auth/token/" {
         return Err(Refusal::malformed("token credential backend cannot be disabled"));
     }
-    if ["sys/", "cubbyhole/", "identity/", "auth/token/"].contains(&mount_path) {
+    if FIRST_MOUNTS.contains(&mount_path) {
         return Err(Refusal::malformed(format!("cannot unmount \"{mount_path}\"")));
     }
 

@@ -125,15 +125,14 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 
 /// Replaces the whole quota, as Vault does.
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let text = |field: &str| context.params.string(field).map(Option::unwrap_or_default);
     check_length(name)?;
 
-    let rate = text("rate")?.parse::<f64>().ok().filter(|rate| rate.is_finite() && *rate > 0.0);
+    let rate = context.params.text("rate")?.parse::<f64>().ok().filter(|rate| rate.is_finite() && *rate > 0.0);
     let quota = Quota {
         rate: rate.ok_or(Refusal::malformed("'rate' is invalid"))?,
         interval_s: seconds(context, "interval")?.max(1),
         block_s: seconds(context, "block_interval")?,
-        path: path(context, text("path")?.trim_matches('/'))?,
+        path: path(context, context.params.text("path")?.trim_matches('/'))?,
     };
 
     edit(context, |settings| {

@@ -120,10 +120,7 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let sealed_code = number("sealedcode", 503)?;
     let uninit = number("uninitcode", 501)?;
     let standby_code = number("standbycode", 429)?;
-    let flag = |name: &str| match context.params.get(name) {
-        None => Ok(false),
-        Some(_) => context.params.bool(name).map(Option::unwrap_or_default).map_err(|_| Refusal::MalformedSilent),
-    };
+    let flag = |name: &str| context.params.flag(name).map_err(|_| Refusal::MalformedSilent);
 
     let worker = context.worker;
     let health = NodeHealth::of(worker);

@@ -16,7 +16,9 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::tenancy::is_reserved_name;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts;
+use keyward_crypto::Keyring;
 use keyward_leases::Selector;
 use keyward_model::{Id, Table};
 use keyward_policy::Operation;
@@ -27,6 +29,7 @@ use keyward_state::tenant::counts::Counts;
 use keyward_state::tenant::directory::{self, Record, Status};
 use keyward_state::tenant::size::{self, Size};
 use keyward_state::tenant::{TENANT_NAME_BYTES_MAX, Tenant};
+use keyward_storage::Reader;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
@@ -163,30 +166,18 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     require_sudo(context, name)?;
     let changes = Changes::read(context.params)?;
-    let ttl_s = invitation::ttl_s(context.params)?;
-    let create = |draft: &mut Draft<'_>| {
+    with_invitation(context, |draft| {
         if directory::find(draft, name)?.is_some() {
             return Err(Refusal::malformed(format!("the tenant {} exists already", quote(name))));
         }
-        let record = add(draft, name, &changes)?;
-        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
-        Ok((record, admin))
-    };
-    let (record, admin) = context.write(create).await?;
-    with_invitation(context, &record, admin)
+        add(draft, name, &changes)
+    })
+    .await
 }
 
 async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     require_sudo(context, name)?;
-    let ttl_s = invitation::ttl_s(context.params)?;
-    let invite = |draft: &mut Draft<'_>| {
-        let earlier = existing(draft, name)?;
-        let record = invitation::renew(draft, &earlier)?;
-        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
-        Ok((record, admin))
-    };
-    let (record, admin) = context.write(invite).await?;
-    with_invitation(context, &record, admin)
+    with_invitation(context, |draft| existing(draft, name).and_then(|earlier| invitation::renew(draft, &earlier))).await
 }
 
 async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -194,9 +185,7 @@ async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal>
     let changes = Changes::read(context.params)?;
     let measured = if changes.bytes_max > Some(0) { Some(measure(context, name, &changes).await?) } else { None };
     let tune = |draft: &mut Draft<'_>| {
-        let mut record = existing(draft, name)?;
-        changes.apply(&mut record.settings)?;
-        directory::put(draft, &record)?;
+        let record = edit(draft, name, &changes)?;
         if let Some((id, initial)) = measured {
             if id != record.tenant.id() {
                 return Err(Refusal::unavailable("the tenant was replaced meanwhile; try again"));
@@ -269,7 +258,7 @@ async fn set_status(context: &Context<'_>, name: &str, status: Status) -> Result
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     require_sudo(context, name)?;
-    let force = context.params.bool("force")?.unwrap_or(false);
+    let force = context.params.flag("force")?;
     if !force {
         ensure_unused(context, name)?;
     }
@@ -277,11 +266,31 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     Ok(ApiResponse::data(&describe(context, &record)?))
 }
 
-fn ensure_unused(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
+/// Visits the record, keys and rows of each tenant, and loads none of them.
+pub(super) async fn each(
+    worker: &Worker,
+    mut visit: impl FnMut(&Record, &Keyring, &Reader) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let ids = directory::ids(worker.reader())?;
+    for id in ids {
+        tokio::task::yield_now().await;
+        let cluster = worker.app.barrier.keyring()?;
+        let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
+        visit(&record, &record.keys(&cluster), &worker.reader().with_scope(record.tenant.scope()))?;
+    }
+    Ok(())
+}
+
+/// The numbers of a tenant. They are 0 unless it exists and has one of these statuses.
+fn counts(context: &Context<'_>, name: &str, statuses: &[Status]) -> Result<Counts, Refusal> {
     let cluster = context.keys()?;
     let found = directory::by_name(&cluster, context.reader(), name)?;
-    let Some(record) = found.filter(|record| record.settings.status == Status::Active) else { return Ok(()) };
-    let counts = Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?;
+    let Some(record) = found.filter(|it| statuses.contains(&it.settings.status)) else { return Ok(Counts::default()) };
+    Ok(Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?)
+}
+
+fn ensure_unused(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
+    let counts = counts(context, name, &[Status::Active])?;
     if counts.secrets == 0 || counts.tokens == 0 {
         return Ok(());
     }
@@ -314,18 +323,11 @@ fn add(draft: &mut Draft<'_>, name: &str, changes: &Changes) -> Result<Record, R
     Ok(record)
 }
 
-async fn edit(
-    context: &Context<'_>,
-    name: &str,
-    change: impl Fn(&mut Record) -> Result<(), Refusal>,
-) -> Result<Record, Refusal> {
-    let edit = |draft: &mut Draft<'_>| {
-        let mut record = existing(draft, name)?;
-        change(&mut record)?;
-        directory::put(draft, &record)?;
-        Ok(record)
-    };
-    context.write(edit).await
+fn edit(draft: &mut Draft<'_>, name: &str, changes: &Changes) -> Result<Record, Refusal> {
+    let mut record = existing(draft, name)?;
+    changes.apply(&mut record.settings)?;
+    directory::put(draft, &record)?;
+    Ok(record)
 }
 
 /// Returns `None` if there is no such tenant.
@@ -374,8 +376,19 @@ fn note_in_audit(context: &Context<'_>, name: &str) {
     }
 }
 
-fn with_invitation(context: &Context<'_>, record: &Record, admin: Value) -> Result<ApiResponse, Refusal> {
-    let mut data = describe(context, record)?;
+/// Stores an empty tenant, and the invitation of its administrator in the same command.
+async fn with_invitation(
+    context: &Context<'_>,
+    store: impl Fn(&mut Draft<'_>) -> Result<Record, Refusal>,
+) -> Result<ApiResponse, Refusal> {
+    let ttl_s = invitation::ttl_s(context.params)?;
+    let invite = |draft: &mut Draft<'_>| {
+        let record = store(draft)?;
+        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
+        Ok((record, admin))
+    };
+    let (record, admin) = context.write(invite).await?;
+    let mut data = describe(context, &record)?;
     data["admin"] = admin;
     Ok(ApiResponse::data(&data))
 }

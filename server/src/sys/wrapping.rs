@@ -139,18 +139,14 @@ pub fn check(worker: &Worker, request: &Request, params: &Params<'_>) -> Result<
     if may_be_retry { Ok(()) } else { Err(invalid_token_error()) }
 }
 
-/// Returns the target wrapping token: the one in the body, or else the caller's.
-fn target_token(context: &Context<'_>) -> Result<Secret<String>, Refusal> {
-    let given = context.params.string("token")?.filter(|token| !token.is_empty());
-    let text = match given {
-        Some(token) => token.into_owned(),
-        None => context
-            .request
-            .token()
-            .ok_or_else(|| Refusal::Forbidden("error validating wrapping token: token is empty".into()))?
-            .to_owned(),
-    };
-    Ok(Secret::new(text))
+/// Returns the key of the target wrapping token: the one in the body, or else the caller's.
+fn target_key(context: &Context<'_>) -> Result<[u8; 32], Refusal> {
+    let keys = context.keys()?;
+    let given =
+        context.params.string("token")?.filter(|token| !token.is_empty()).map(|it| Secret::new(it.into_owned()));
+    let text = given.as_ref().map(|text| text.expose().as_str()).or(context.request.token());
+    let text = text.ok_or_else(|| Refusal::Forbidden("error validating wrapping token: token is empty".into()))?;
+    Ok(token::key_of(&keys, text))
 }
 
 fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
@@ -170,7 +166,7 @@ fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
 }
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
+    let key = target_key(context)?;
     let wrapped = content(context, &key)?;
     Ok(ApiResponse::data(&json!({
         "creation_path": wrapped.path,
@@ -183,17 +179,16 @@ fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
 /// asks for wrapping, the content is wrapped again.
 async fn unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::WrapConsumed, "", "wrapping"));
-    let keys = context.keys()?;
-    let key = token::key_of(&keys, target_token(context)?.expose());
+    let key = target_key(context)?;
     let found = content(context, &key)?;
     audit_receipt(context, &key, &found.path)?;
 
     let Some(ttl_nanos) = requested_ttl(context) else {
         found.check_region(context.worker, context.request)?;
         if is_active(Bug::UnwrapCheckThenDelete) {
-            return context.write(|draft| token::revoke_one(draft, &key)).await.and_then(|()| raw(found));
+            return context.write(|draft| token::revoke_one(draft, &key)).await.map(|()| raw(found));
         }
-        return raw(consume(context, key).await?);
+        return consume(context, key).await.map(raw);
     };
 
     let path = context.request.path.clone();
@@ -213,13 +208,13 @@ async fn consume(context: &Context<'_>, key: [u8; 32]) -> Result<Wrapped, Refusa
 }
 
 /// Returns the stored response verbatim, including its request id.
-fn raw(wrapped: Wrapped) -> Result<ApiResponse, Refusal> {
-    Ok(ApiResponse::new(wrapped.status, ResponseBody::Bare(wrapped.body.into_bytes())))
+fn raw(wrapped: Wrapped) -> ApiResponse {
+    ApiResponse::new(wrapped.status, ResponseBody::Bare(wrapped.body.into_bytes()))
 }
 
 async fn rewrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::WrapIssued, "", "wrapping"));
-    let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
+    let key = target_key(context)?;
     let wrapped = content(context, &key)?;
     audit_receipt(context, &key, &wrapped.path)?;
 

@@ -11,6 +11,7 @@ mod rotate;
 use http::{Extensions, Method};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Query, Subrequest, Subresponse};
+use keyward_core::request::input::invalid;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector};
 use serde::{Deserialize, Serialize};
@@ -127,11 +128,7 @@ async fn write(
 ) -> Result<axum::Json<Written>, EarlyExit> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
-        return Err(Refusal::explained(
-            Problem::INVALID_FIELD,
-            "a write creates a new version: the URI must not name one",
-        )
-        .into());
+        return Err(invalid("a write creates a new version: the URI must not name one").into());
     }
 
     let (method, data) = match uri.stored_key() {
@@ -139,11 +136,7 @@ async fn write(
         None if write.value.is_object() => (Method::POST, write.value),
         None if write.value.is_string() => (Method::POST, json!({ "value": write.value })),
         None => {
-            return Err(Refusal::explained(
-                Problem::INVALID_FIELD,
-                "`value` must be an object or a string if the URI names no key",
-            )
-            .into());
+            return Err(invalid("`value` must be an object or a string if the URI names no key").into());
         }
     };
     let mut body = json!({ "data": data });
@@ -235,7 +228,7 @@ async fn destroy_versions(dispatcher: Dispatcher, Json(versions): Json<Versions>
 
 async fn change_versions(dispatcher: &Dispatcher, family: &str, versions: &Versions) -> Result<Subresponse, EarlyExit> {
     if !(1..=VERSIONS_MAX).contains(&versions.versions.len()) {
-        return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` must have 1 to 100 numbers").into());
+        return Err(invalid("`versions` must have 1 to 100 numbers").into());
     }
     let body = json!({ "versions": versions.versions });
     dispatcher

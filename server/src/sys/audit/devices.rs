@@ -152,12 +152,12 @@ fn parse(context: &Context<'_>, name: &str) -> Result<Device, Refusal> {
 
     let settings = AuditDevice {
         file_path: options.get("file_path").or_else(|| options.get("path")).cloned().unwrap_or_default().into(),
-        description: params.string("description")?.unwrap_or_default().into_owned(),
+        description: params.text("description")?.into_owned(),
         mode: options.get("mode").cloned(),
     };
     settings.check(name).map_err(Refusal::malformed)?;
 
-    let local = params.bool("local")?.unwrap_or(false);
+    let local = params.flag("local")?;
     Ok(Device { settings, options, local, enabled_at: context.worker.app.barrier.now() })
 }
 

@@ -79,7 +79,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
         )));
     }
 
-    let hmac = context.params.bool("hmac")?.unwrap_or(false);
+    let hmac = context.params.flag("hmac")?;
     if !hmac && CREDENTIALS.contains(&name.as_str()) {
         return Err(Refusal::malformed(format!("`{name}` holds a credential: audit it with `hmac=true`")));
     }

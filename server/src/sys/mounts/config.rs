@@ -1,7 +1,6 @@
 //! The `config` object of a new mount. Unlike top-level parameters, its fields are strictly typed, except that a number
 //! is accepted as a string.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
@@ -46,13 +45,13 @@ impl Config {
     /// Fails if a field has the wrong type, or the TTLs are invalid or inconsistent.
     pub(super) fn of(object: Option<Raw<'_>>, what: &str) -> Result<Self, Refusal> {
         let Some(object) = object else { return Ok(Self::default()) };
-        let members = RawConfig::of(object)
-            .ok_or_else(|| Refusal::malformed(format!("unable to convert given {what} config information")))?;
-        let config = Self {
-            default_lease_s: lease("default", &members.default_lease)?,
-            max_lease_s: lease("max", &members.max_lease)?,
-            ..members.rest
-        };
+        let wrong_type = || Refusal::malformed(format!("unable to convert given {what} config information"));
+        let ttl = |name| text(member(object, name)).ok_or_else(wrong_type);
+        let default_ttl = ttl("default_lease_ttl")?;
+        let max_ttl = ttl("max_lease_ttl")?;
+        let mut config = Self::without_ttls(object).ok_or_else(wrong_type)?;
+        config.default_lease_s = lease("default", &default_ttl)?;
+        config.max_lease_s = lease("max", &max_ttl)?;
         if config.max_lease_s != 0 && config.default_lease_s > config.max_lease_s {
             return Err(Refusal::malformed("given default lease TTL greater than given max lease TTL"));
         }
@@ -66,6 +65,31 @@ impl Config {
 
         Ok(config)
     }
+
+    /// Returns `None` if a field has the wrong type.
+    fn without_ttls(object: Raw<'_>) -> Option<Self> {
+        let text = |name| text(member(object, name));
+        lockout(member(object, "user_lockout_config"))?;
+
+        let mut lists = BTreeMap::new();
+        for name in LIST_SETTINGS {
+            let exact = object.get(name).is_some();
+            let list = list(member(object, name), exact)?;
+            if !list.is_empty() {
+                lists.insert(name.to_owned(), list);
+            }
+        }
+
+        Some(Self {
+            force_no_cache: flag(member(object, "force_no_cache"))?,
+            listing_visibility: text("listing_visibility")?,
+            token_type: text("token_type")?,
+            lists,
+            plugin_version: text("plugin_version")?,
+            plugin_name: text("plugin_name")?,
+            ..Self::default()
+        })
+    }
 }
 
 /// Refuses a misspelt restriction in `config`, and returns warnings for the settings that have no effect.
@@ -78,10 +102,7 @@ pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
 
     // Vault reads these names in any case.
     let text = params.map("config")?.unwrap_or_default().to_ascii_lowercase();
-    let config = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
-    if let Some(message) = config.first_misspelling(FIELDS) {
-        return Err(Refusal::malformed(message));
-    }
+    let config = without_misspelling(&text, FIELDS)?;
 
     let mut warnings = check_options(params)?;
     for name in config.names().into_iter().take(WARNED_NAMES_MAX) {
@@ -106,14 +127,16 @@ pub(super) fn check_options(params: &Params<'_>) -> Result<Vec<String>, Refusal>
     const FIELDS: &[Field] =
         &[Field::text("version"), Field::text(regions::OPTION).restricts(), Field::text(RULES_OPTION).restricts()];
     let text = json!(params.pairs("options")?).to_string();
-    let options = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
-    if let Some(message) = options.first_misspelling(FIELDS) {
-        return Err(Refusal::malformed(message));
-    }
+    let options = without_misspelling(&text, FIELDS)?;
     let names = options.names();
     let unknown = names.iter().filter(|name| Field::named(FIELDS, name).is_none()).take(WARNED_NAMES_MAX);
     let set = unknown.filter(|name| options.is_set(name));
     Ok(set.map(|name| format!("the unknown option {name:?} is stored, and has no effect")).collect())
+}
+
+fn without_misspelling<'a>(json: &'a str, fields: &[Field]) -> Result<Params<'a>, Refusal> {
+    let params = Params::from_body(Object::parse(json.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
+    params.first_misspelling(fields).map_or(Ok(params), |message| Err(Refusal::malformed(message)))
 }
 
 /// Parses a lease TTL into whole seconds.
@@ -124,44 +147,6 @@ fn lease(field_name: &str, text: &str) -> Result<i64, Refusal> {
     duration::parse(text)
         .map(|nanos| nanos / 1_000_000_000)
         .map_err(|why| Refusal::malformed(format!("unable to parse {field_name} TTL of {text}: {why}")))
-}
-
-/// The type-checked fields, with TTLs not yet parsed.
-struct RawConfig {
-    default_lease: String,
-    max_lease: String,
-    rest: Config,
-}
-
-impl RawConfig {
-    /// Returns `None` if a field has the wrong type.
-    fn of(object: Raw<'_>) -> Option<Self> {
-        let text = |name| text(member(object, name)).map(Cow::into_owned);
-        lockout(member(object, "user_lockout_config"))?;
-
-        let mut lists = BTreeMap::new();
-        for name in LIST_SETTINGS {
-            let exact = object.get(name).is_some();
-            let list = list(member(object, name), exact)?;
-            if !list.is_empty() {
-                lists.insert(name.to_owned(), list);
-            }
-        }
-
-        Some(Self {
-            default_lease: text("default_lease_ttl")?,
-            max_lease: text("max_lease_ttl")?,
-            rest: Config {
-                force_no_cache: flag(member(object, "force_no_cache"))?,
-                listing_visibility: text("listing_visibility")?,
-                token_type: text("token_type")?,
-                lists,
-                plugin_version: text("plugin_version")?,
-                plugin_name: text("plugin_name")?,
-                ..Config::default()
-            },
-        })
-    }
 }
 
 /// Looks up a field by exact name, then case-insensitively. Null counts as absent.
@@ -184,7 +169,7 @@ pub(super) struct LockoutParams {
 impl LockoutParams {
     /// Parses the object. Returns `None` if a field has the wrong type.
     pub(super) fn of(object: Raw<'_>) -> Option<Self> {
-        let text = |name| text(member(object, name)).map(Cow::into_owned);
+        let text = |name| text(member(object, name));
         let disabled = member(object, "lockout_disable");
         Some(Self {
             threshold: text("lockout_threshold")?,
@@ -223,12 +208,12 @@ impl LockoutParams {
 }
 
 /// Reads a string or number as a string.
-fn text(value: Option<Raw<'_>>) -> Option<Cow<'_, str>> {
-    let Some(value) = value else { return Some(Cow::Borrowed("")) };
+fn text(value: Option<Raw<'_>>) -> Option<String> {
+    let Some(value) = value else { return Some(String::new()) };
     match value.kind() {
-        Kind::String => value.string(),
-        Kind::Number => Some(Cow::Borrowed(value.text())),
-        Kind::Null => Some(Cow::Borrowed("")),
+        Kind::String => value.string().map(String::from),
+        Kind::Number => Some(value.text().to_owned()),
+        Kind::Null => Some(String::new()),
         Kind::Bool | Kind::Array | Kind::Object => None,
     }
 }
@@ -247,7 +232,7 @@ fn flag(value: Option<Raw<'_>>) -> Option<bool> {
 fn list(value: Option<Raw<'_>>, exact: bool) -> Option<Vec<String>> {
     let Some(value) = value else { return Some(Vec::new()) };
     match value.kind() {
-        Kind::Array => value.elements().map(|item| text(Some(item)).map(Cow::into_owned)).collect(),
+        Kind::Array => value.elements().map(|item| text(Some(item))).collect(),
         Kind::String if exact => {
             let joined = value.string()?;
             let parts = joined.split(',').map(|part| part.trim().to_owned());

@@ -103,8 +103,7 @@ pub(super) fn check_rules(worker: &Worker, mount_path: &str, scheme: &str) -> Re
 /// Builds the mount from the request, validating in the same order as Vault.
 fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<Mount, Refusal> {
     let params = context.params;
-    let text = |name: &str| params.string(name).map(|text| text.unwrap_or_default().into_owned());
-    let flag = |name: &str| params.bool(name).map(|value| value.unwrap_or(false));
+    let text = |name: &str| params.text(name).map(String::from);
     let object = params.map("config")?.filter(|text| text != "null");
     let config = Config::of(object.as_deref().map(Raw::trusted), if auth { "auth" } else { "mount" })?;
     if auth && !TOKEN_TYPES.contains(&config.token_type.as_str()) {
@@ -150,9 +149,9 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
         max_lease_s: config.max_lease_s,
         force_no_cache: config.force_no_cache,
         listing_visibility: config.listing_visibility,
-        local: flag("local")?,
-        seal_wrap: flag("seal_wrap")?,
-        external_entropy_access: flag("external_entropy_access")?,
+        local: params.flag("local")?,
+        seal_wrap: params.flag("seal_wrap")?,
+        external_entropy_access: params.flag("external_entropy_access")?,
         lists: config.lists,
         token_type: auth.then(|| token_type(config.token_type)),
         kv: (!auth).then(KvConfig::default),

@@ -101,7 +101,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
 
 /// Returns the source and destination paths, each with a trailing slash.
 fn paths(context: &Context<'_>) -> Result<(String, String), Refusal> {
-    let text = |name: &str| context.params.string(name).map(|text| text.unwrap_or_default().into_owned());
+    let text = |name: &str| context.params.text(name).map(String::from);
     let from = text("from")?;
     let to = text("to")?;
     if from.is_empty() || to.is_empty() {
@@ -170,10 +170,7 @@ fn moved(id: Id, warnings: Vec<String>) -> ApiResponse {
     response.warn(format!(
         "{MOVE_QUEUED}. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
     ));
-    for warning in warnings {
-        response.warn(warning);
-    }
-    response
+    response.and_warn(warnings)
 }
 
 #[cfg(test)]

@@ -18,12 +18,11 @@ pub(super) fn decoded(given: &str) -> Result<String, Refusal> {
     let dense: Vec<u8> = given.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
     let Ok(bytes) = LENIENT_BASE64.decode(dense) else { return Ok(given.to_owned()) };
     String::from_utf8(bytes).map_err(|error| {
-        let (good, _) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
-        let good = String::from_utf8_lossy(good);
+        let good = error.as_bytes().utf8_chunks().next().map_or("", |chunk| chunk.valid());
         // If the invalid byte also causes a syntax error, report that instead.
         let text = String::from_utf8_lossy(error.as_bytes());
         keyward_policy::parse_strict(&text)
-            .map_or_else(|error| Refusal::malformed(error.to_string()), |_| invalid_utf8_error(&good))
+            .map_or_else(|error| Refusal::malformed(error.to_string()), |_| invalid_utf8_error(good))
     })
 }
 

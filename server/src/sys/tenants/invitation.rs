@@ -73,15 +73,10 @@ async fn unused(worker: &Worker) -> Result<Vec<UnusedCredential>, Refusal> {
         return Ok(found);
     }
 
-    let ids = directory::ids(worker.reader())?;
-    for id in ids {
-        tokio::task::yield_now().await;
-        let cluster = worker.app.barrier.keyring()?;
-        let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
-        let reader = worker.reader().with_scope(record.tenant.scope());
+    super::each(worker, |record, keys, reader| {
         for wrapped in reader.scan(Table::Wrapped, None, SEARCHED_ROWS).map_err(storage)? {
             let Some(row) = reader.row(Table::Tokens, &wrapped.key).map_err(storage)? else { continue };
-            let token = token::decode(&open(&record.keys(&cluster), Table::Tokens, &row)?)?;
+            let token = token::decode(&open(keys, Table::Tokens, &row)?)?;
             if let Some(expires) = token.expires
                 && origins::is_tenant_invitation(&token)
             {
@@ -89,8 +84,9 @@ async fn unused(worker: &Worker) -> Result<Vec<UnusedCredential>, Refusal> {
                 found.push(UnusedCredential { name, origins: token.lineage.clone(), created: token.created, expires });
             }
         }
-    }
-
+        Ok(())
+    })
+    .await?;
     Ok(found)
 }
 

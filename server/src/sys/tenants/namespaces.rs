@@ -7,15 +7,14 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_state::tenant::counts::Counts;
 use keyward_state::tenant::directory::{self, Record, Status};
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
-use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::settings::Changes;
-use super::{READ, WRITE, add, begin_deletion, edit, existing, list_with, note_in_audit, stored};
+use super::{READ, WRITE, add, begin_deletion, counts, edit, existing, list_with, note_in_audit, stored};
 
 const PATTERN: &str = "namespaces/**";
 
@@ -85,14 +84,9 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
 
     note_in_audit(context, name);
     let changes = Changes::of_metadata(context.params.pairs("custom_metadata")?);
-    let write = |draft: &mut Draft<'_>| {
-        if directory::find(draft, name)?.is_none() {
-            return add(draft, name, &changes);
-        }
-        let mut record = existing(draft, name)?;
-        changes.apply(&mut record.settings)?;
-        directory::put(draft, &record)?;
-        Ok(record)
+    let write = |draft: &mut Draft<'_>| match directory::find(draft, name)? {
+        None => add(draft, name, &changes),
+        Some(_) => edit(draft, name, &changes),
     };
     context.write_with_response(write, |record| Ok(ApiResponse::data(&describe(&record)))).await
 }
@@ -104,15 +98,15 @@ async fn patch(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
     let patch = context.params.map("custom_metadata")?.unwrap_or("{}".into());
     let patch: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(&patch)
         .map_err(|_| Refusal::malformed("`custom_metadata` takes strings, and null to remove a key"))?;
-    let merge = |record: &mut Record| {
-        let mut metadata = if patch.is_some() { record.settings.metadata.clone() } else { BTreeMap::new() };
+    let merge = |draft: &mut Draft<'_>| {
+        let mut metadata = if patch.is_some() { existing(draft, name)?.settings.metadata } else { BTreeMap::new() };
         for (key, value) in patch.iter().flatten() {
             metadata.remove(key);
             metadata.extend(value.clone().map(|value| (key.clone(), value)));
         }
-        Changes::of_metadata(Some(metadata)).apply(&mut record.settings)
+        edit(draft, name, &Changes::of_metadata(Some(metadata)))
     };
-    Ok(ApiResponse::data(&describe(&edit(context, name, merge).await?)))
+    Ok(ApiResponse::data(&describe(&context.write(merge).await?)))
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -124,17 +118,12 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     if require_children(context).is_ok() && begin_deletion(context, name, false).await?.is_some() {
         return Ok(ApiResponse::data(&json!({ "status": "in-progress" })));
     }
-    let mut response = ApiResponse::new(200, ResponseBody::Envelope(Envelope::default()));
-    response.warn("requested namespace does not exist".to_owned());
-    Ok(response)
+    Ok(ApiResponse::ok_empty().and_warn(vec!["requested namespace does not exist".to_owned()]))
 }
 
 /// `tenant delete` shows what a tenant holds, and needs consent. This path does not.
 fn ensure_empty(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
-    let cluster = context.keys()?;
-    let found = directory::by_name(&cluster, context.reader(), name)?;
-    let Some(record) = found.filter(|record| record.settings.status != Status::Deleting) else { return Ok(()) };
-    match Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?.secrets {
+    match counts(context, name, &[Status::Active, Status::Suspended])?.secrets {
         0 => Ok(()),
         count => Err(Refusal::harm(&format!(
             "the namespace has secrets, users or keys ({count}), which would be destroyed\n\
