@@ -204,6 +204,8 @@ fn only_a_new_environment_that_looks_misspelt_is_refused() {
     home.out("set -environment=qa X=1");
     home.out("copy dev prod");
     assert_eq!(home.out("kv list secret"), "Keys\n----\ndev/\nprod/\nqa/\nstaging/\n");
+    assert_eq!(data(&home, "prod/shop"), data(&home, "dev/shop"));
+    assert_eq!(data(&home, "qa/shop"), json!({ "X": "1" }));
 }
 
 #[test]
