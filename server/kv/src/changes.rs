@@ -126,7 +126,8 @@ impl SecretRecord {
             return None;
         }
 
-        let origin = origin.and_then(|origin| self.open_stored(origin, open));
+        // A comparison with a withdrawn version would confirm a guess of its values.
+        let origin = origin.filter(|it| self.is_live(*it, now)).and_then(|it| self.open_stored(it, open));
         let origin = origin.as_ref().map(|value| members(value.expose()));
         let (new, served) = open(staged).zip(self.open_stored(current, open))?;
         let new = members(new.expose());

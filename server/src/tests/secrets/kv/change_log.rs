@@ -142,6 +142,22 @@ fn the_refusal_of_a_promotion_confirms_no_guess() {
 }
 
 #[test]
+fn the_refusal_of_a_promotion_confirms_no_guess_of_a_deleted_value() {
+    for guess in ["right", "wrong"] {
+        on_a_node(async |worker, _| {
+            put(worker, "root", json!({ "A": "right" })).await;
+            stage(worker, json!({ "A": "staged" })).await;
+            put(worker, "root", json!({ "A": guess })).await;
+            root(worker, "POST", "secret/delete/env", &json!({ "versions": [1] })).await;
+
+            let body = json!({ "alias": "current", "version": 2, "expected_previous_version": 3 });
+            let (status, refusal) = call(worker, "root", "POST", "secret/aliases/env", &body).await;
+            assert!(status == 409 && refusal.to_string().contains("the later change of `A`:"), "{refusal}");
+        });
+    }
+}
+
+#[test]
 fn a_secret_of_one_variable_has_its_history_without_a_log() {
     on_a_node(async |worker, _| {
         for value in ["first", "second", "second", "third", "fourth"] {
