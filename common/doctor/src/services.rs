@@ -30,7 +30,7 @@ pub(crate) fn check(survey: &Survey, report: &mut Report) {
                 let why = "logins and requests that need this service fail";
                 let fix = "keyward doctor    # after you have repaired the service or that configuration";
                 let finding = report.fail(Check::Services, &format!("{path}: {cause}"), why, fix);
-                if path.starts_with("auth/") {
+                if path.starts_with("auth/") && !path.contains("/role/") {
                     finding.see("docs/operate/runbooks.md#the-identity-provider-is-down");
                 }
             }

@@ -281,7 +281,12 @@ fn renew<T: TokenRole>(
     token: &Token,
     _: &Context<'_>,
 ) -> Result<Settings, Refusal> {
-    let settings = role_of::<T>(draft, mount, token, "role")?.token().clone().with_policies_of(token);
+    let role = role_of::<T>(draft, mount, token, "role")?;
+    if let Some(harm) = role.harm(draft, mount.id, meta(token, "role").unwrap_or_default())? {
+        return Err(crate::logins::not_renewed(&harm));
+    }
+
+    let settings = role.token().clone().with_policies_of(token);
     Ok(if token.is_person == Some(true) { settings.for_sign_on(mount) } else { settings })
 }
 

@@ -176,7 +176,8 @@ impl Role {
         (self.role_type == Kind::Jwt && !self.binds_caller()).then(|| {
             format!(
                 "the role `{name}` admits anybody's job, because a job chooses its audience at this issuer, so its \
-                 logins are refused; add `repository_id` (GitHub) or `project_id` (GitLab) to its `bound_claims`"
+                 logins are refused; revoke its tokens, and add `repository_id` (GitHub) or `project_id` (GitLab) to \
+                 its `bound_claims`"
             )
         })
     }

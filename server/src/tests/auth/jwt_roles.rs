@@ -58,6 +58,14 @@ fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
 
             assert_eq!(write("role/job", &bound, true).await, (204, false), "{issuer}");
             assert_eq!(log_in(issuer).await, (200, false), "{issuer}");
+
+            let jwt = key.token(worker, &json!({ "iss": issuer, "aud": "a", "project_id": "7" }));
+            let login = as_root(worker, "POST", "auth/ci/login", json!({ "role": "job", "jwt": jwt })).await;
+            let token = json!({ "token": login["auth"]["client_token"] }).to_string();
+            write("role/job", &unbound, false).await;
+            let (status, answer) = send_request(worker, "root", "POST", "auth/token/renew", &token).await;
+            assert_eq!(status, if is_open { 400 } else { 200 }, "{answer}");
+            write("role/job", &bound, true).await;
         }
     });
 }
