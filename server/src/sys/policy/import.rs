@@ -27,7 +27,8 @@ pub const POLICY: Importer = Importer {
 
 /// Returns the policy's local state. An unmodified `default` policy counts as absent.
 fn local_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
-    let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
+    let is_stock = |it: &StoredPolicy| at.name == "default" && it.text == DEFAULT_POLICY && !it.cas_required;
+    let found = policies::get(draft, at.name)?.filter(|found| !is_stock(found));
     let Some(found) = found else { return Ok(None) };
     let StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, cas_required, .. } =
         found;
