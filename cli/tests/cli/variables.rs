@@ -201,6 +201,7 @@ fn only_a_new_environment_that_looks_misspelt_is_refused() {
         let refusal = home.run(line).expect(1).err;
         assert!(refusal.contains("beside secret/staging/shop"), "{line}: {refusal}");
     }
+    assert!(home.run("set -environment=prod X=1").expect(1).err.contains("`@mount.prod=USUAL:OWN`"));
     home.out("set -environment=qa X=1");
     home.out("copy dev prod");
     assert_eq!(home.out("kv list secret"), "Keys\n----\ndev/\nprod/\nqa/\nstaging/\n");

@@ -46,7 +46,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
     let mut sides = Sides::open(session, &target.at(from)?, &to)?;
     for pair in &sides.pairs {
-        sides.second.note_write(session, &pair.second);
+        sides.second.note_write(session, &pair.second, true);
     }
     sides.second.review(session, force)?;
     if !names.is_empty() {

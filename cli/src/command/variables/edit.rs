@@ -44,7 +44,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let secret = project.own_secret(None)?;
     let current = update::values(&project.client, &secret)?;
     project.note_version(&secret, &current);
-    project.note_write(session, &secret);
+    project.note_write(session, &secret, false);
     project.review(session, arguments.force)?;
 
     let is_mapping = !project.is_named;

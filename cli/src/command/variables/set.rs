@@ -67,7 +67,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         edit.variables.insert(variable.key, Change { verb, overwrite });
     }
     for (secret, _) in writes.values() {
-        project.note_write(session, secret);
+        project.note_write(session, secret, false);
     }
     project.review(session, force)?;
 

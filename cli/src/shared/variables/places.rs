@@ -190,8 +190,9 @@ impl Places {
         self.exists.insert(secret.name(), current.number > 0 || current.data.is_some());
     }
 
-    /// Notes a write for [`Places::review`]. If it creates an environment, its name may be misspelt.
-    pub(crate) fn note_write(&mut self, session: &Session, secret: &SecretPath) {
+    /// Notes a write for [`Places::review`]. If it creates an environment, its name may be misspelt. Unless it is a
+    /// copy, which is how environments are made, a missing production is probably in another mount.
+    pub(crate) fn note_write(&mut self, session: &Session, secret: &SecretPath, is_copy: bool) {
         let Some(environment) = &self.project.environment else { return };
         if !self.is_environment_given || self.project.lists(environment) || session.global.is_dry_run() {
             return;
@@ -199,10 +200,11 @@ impl Places {
 
         let name = secret.name();
         let is_new = self.exists.get(&name).map_or_else(|| is_missing(&self.client, secret), |exists| !exists);
-        if is_new && let Some(other) = sibling(&self.client, &name, environment) {
+        if is_new && let Some(other) = sibling(&self.client, &name, environment, is_copy) {
             self.harm.push(format!(
                 "{name} does not exist, so this would create it beside {other}: check the environment, or give \
-                 -secret={name}"
+                 -secret={name}\nif `{environment}` is in another mount, add `@mount.{environment}=USUAL:OWN` to \
+                 {PROJECT_FILE}"
             ));
         }
     }
@@ -320,12 +322,15 @@ pub(crate) fn candidates(client: &Client, pattern: &str) -> Option<BTreeSet<Stri
 }
 
 /// The secret `name` in an environment that was probably meant instead of a new `environment`.
-fn sibling(client: &Client, name: &str, environment: &str) -> Option<String> {
+fn sibling(client: &Client, name: &str, environment: &str, is_copy: bool) -> Option<String> {
+    let is_production = !is_copy && stage(environment) >= stage("prod");
     name.match_indices(environment).find_map(|(at, _)| {
         let (before, rest) = name.split_at(at);
         let after = rest.strip_prefix(environment)?;
         let known = candidates(client, &[before, after].join(ENVIRONMENT_MARK))?;
-        Some([before, &close_environment(environment, &known)?, after].concat())
+        let latest = known.iter().max_by_key(|other| stage(other));
+        let earlier = latest.filter(|other| is_production && stage(other).is_some_and(|it| Some(it) < stage("prod")));
+        Some([before, &close_environment(environment, &known).or(earlier.cloned())?, after].concat())
     })
 }
 
