@@ -30,7 +30,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             | Command::Kv(kv::Command::Get(_) | kv::Command::Put(_) | kv::Command::Patch(_))
     );
     session.is_for_one_node = match &command {
-        Command::Status(_) => true,
+        Command::Status => true,
         Command::Operator(command) => command.is_for_one_node(),
         _ => false,
     };
@@ -84,7 +84,7 @@ fn login_needs(command: &Command) -> LoginNeeds {
     LoginNeeds {
         never_logs_in: matches!(
             command,
-            Command::Status(_)
+            Command::Status
                 | Command::Login(_)
                 | Command::Logout(_)
                 | Command::Agent(_)
@@ -133,7 +133,7 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
         ));
     }
 
-    if matches!(command, Command::Status(_)) {
+    if matches!(command, Command::Status) {
         session.note_other_node();
     }
 
@@ -154,7 +154,7 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Server(arguments) => server::run(&session.env, arguments),
         Command::VaultServer(arguments) => server::vault::run(&session.env, &arguments),
-        Command::Status(arguments) => status::run(session, &arguments),
+        Command::Status => status::run(session),
         Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Login(arguments) => login::run(session, &arguments),
         Command::Logout(arguments) => logout::run(session, &arguments),
@@ -212,7 +212,7 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
         Command::Namespace(command) => namespace::run(session, &command),
         Command::Audit(command) => audit::run(session, &command),
         Command::Print(command) => print::run(session, &command),
-        Command::PathHelp(arguments) => path_help::run(session, &arguments),
+        Command::PathHelp { path } => path_help::run(session, &path),
         Command::Completion(arguments) => completion::run(session, &arguments, Cli::command()),
         Command::Version => version::run(session),
     }
@@ -241,7 +241,7 @@ fn patience(command: &Command) -> Option<Patience> {
         Command::Token(_) | Command::Grant(_) | Command::Audit(_) => Some(Patience::for_later_failovers()),
         Command::Operator(command) if command.works_at_any_node() => Some(Patience::for_later_failovers()),
         // Another node would give another answer.
-        Command::Status(_) | Command::Doctor(_) | Command::Operator(_) => Some(Patience::for_rate_limits()),
+        Command::Status | Command::Doctor(_) | Command::Operator(_) => Some(Patience::for_rate_limits()),
         _ => Some(Patience::for_failovers()),
     }
 }

@@ -54,6 +54,11 @@ impl CliError {
         Self::Unexpected(format!("it has no valid `{name}`"))
     }
 
+    /// The input for `name` is empty.
+    pub(crate) fn not_given(name: &str) -> Self {
+        Self::Usage(format!("nothing was given for the {name}"))
+    }
+
     /// A failure of the server's code in this process, in its own words.
     pub(crate) fn server(error: impl Display) -> Self {
         Self::Server(error.to_string())
@@ -82,6 +87,11 @@ impl CliError {
     /// Converts the failure to read `path`.
     pub(crate) fn unreadable(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| Self::file(path, "cannot read", &error)
+    }
+
+    /// Converts the failure to write `path`.
+    pub(crate) fn unwritable(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |error| Self::file(path, "cannot write", &error)
     }
 
     /// As in `bao`: 1 for local errors, 2 for server errors and unreachable servers.

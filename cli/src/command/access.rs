@@ -16,7 +16,7 @@ use crate::shared::members::{fetch, print_notes};
 use crate::shared::secret;
 
 /// The `access` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Let a person, machine or group read, write, rotate or use a secret, folder or role
     #[command(
@@ -54,7 +54,7 @@ pub(crate) enum Command {
 }
 
 /// An entry.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct EntryArguments {
     /// A person, machine or group
     who: String,
@@ -111,18 +111,9 @@ fn change(
         session.client()?.plain().post(&format!("sys/access/{verb}"), &request)?.parse_data()?;
     print_notes(session, &notes);
     require_in_force(pending.as_deref())?;
-    if !session.output.is_for_person() {
-        return session.output.document(&json!(entry));
-    }
-
-    let limits = entry.limits();
-    let end = entry.until.map(|end| format!(", until {end}")).unwrap_or_default();
-    session.output.print_status(&printable(&format!(
-        "{done}: {} {} {}{limits}{end}",
-        entry.who,
-        level.name(),
-        entry.path
-    )))
+    let end = entry.until.as_ref().map(|end| format!(", until {end}")).unwrap_or_default();
+    let text = format!("{done}: {} {} {}{}{end}", entry.who, entry.level.name(), entry.path, entry.limits());
+    session.output.print_result(&json!(entry), &printable(&text))
 }
 
 fn renew(session: &mut Session) -> Result<(), CliError> {
@@ -172,8 +163,7 @@ fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<
         let access = format!("{}{}", entry.level.name(), entry.limits());
         [entry.who.as_str(), &access, &entry.path, &end].map(printable).to_vec()
     };
-    let rows: Vec<_> = entries.iter().map(row).collect();
-    session.output.rows(&json!(entries), &["Who", "Access", "Path", "Until"], &rows)
+    session.output.rows(&json!(entries), &["Who", "Access", "Path", "Until"], entries.iter().map(row))
 }
 
 fn level(text: &str) -> Result<Level, String> {

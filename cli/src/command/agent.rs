@@ -13,7 +13,7 @@ use crate::error::{CliError, explain};
 use crate::shared::{flags, systemd};
 
 /// The flags of `vault agent`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(
     after_help = "The configuration is that of Vault Agent:\n\n  vault { address = \"https://keyward.example:8200\" }\n  auto_auth {\n    method \"approle\" {\n      config = { role_id_file_path = \"role-id\", secret_id_file_path = \"secret-id\" }\n    }\n  }\n  template {\n    destination = \"/run/app/password\"\n    contents    = \"{{ with secret \\\"secret/app/db\\\" }}{{ .Data.data.password }}{{ end }}\"\n  }"
 )]

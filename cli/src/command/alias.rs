@@ -20,7 +20,7 @@ use crate::shared::confirm::Force;
 use crate::shared::kv::Name;
 
 /// The `alias` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show which version an alias points to
     #[command(after_help = "Example:\n  keyward alias get secret/app/db current")]
@@ -32,7 +32,7 @@ pub(crate) enum Command {
 }
 
 /// An alias of a secret.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Get {
     #[command(flatten)]
     name: Name,
@@ -41,7 +41,7 @@ pub(crate) struct Get {
 }
 
 /// Arguments of `alias set`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward alias set secret/app/db current 3 -from=2\n  keyward alias set secret/app/db canary 4 -from=none"
 )]
@@ -93,7 +93,7 @@ fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     session.output.rows(
         &json!({"alias": alias, "version": version}),
         &["Alias", "Version"],
-        &[vec![alias.to_owned(), version.to_string()]],
+        [[alias, &version.to_string()]],
     )
 }
 
@@ -105,8 +105,8 @@ fn list(session: &mut Session, name: &Name) -> Result<(), CliError> {
     // Built-in aliases first, in lifecycle order.
     let rank = |alias: &str| ["next", "current", "previous"].iter().position(|known| *known == alias).unwrap_or(3);
     pairs.order_by(|(a, _), (b, _)| rank(a).cmp(&rank(b)).then(a.cmp(b)));
-    let rows: Vec<_> = pairs.iter().map(|(alias, version)| vec![alias.clone(), version.to_string()]).collect();
-    session.output.rows(unwrapped(&body), &["Alias", "Version"], &rows)
+    let rows = pairs.iter().map(|(alias, version)| vec![alias.clone(), version.to_string()]);
+    session.output.rows(unwrapped(&body), &["Alias", "Version"], rows)
 }
 
 fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {

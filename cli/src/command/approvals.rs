@@ -15,16 +15,29 @@ use crate::shared::responses::{all_pages, find};
 use crate::terminal::text::escaped;
 
 /// The `approvals` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List your own requests and those that you can answer
-    List(List),
+    List {
+        /// Include requests that have ended
+        #[arg(long)]
+        all: bool,
+        /// Only one kind: break_glass, draft, rollback, change, access, borrow or identity
+        #[arg(long)]
+        kind: Option<String>,
+    },
     /// Show a request, with the change that it makes
     Show(RequestArgument),
     /// Show a request, and approve it
     Approve(Approve),
     /// Reject a request
-    Reject(Reject),
+    Reject {
+        /// The reason, which the requester sees
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+        #[command(flatten)]
+        which: RequestArgument,
+    },
     /// Withdraw a request of your own
     Withdraw(RequestArgument),
     /// Require a second person for dangerous changes
@@ -35,19 +48,8 @@ pub(crate) enum Command {
     Config(Settings),
 }
 
-/// Arguments of `approvals list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Include requests that have ended
-    #[arg(long)]
-    all: bool,
-    /// Only one kind: break_glass, draft, rollback, change, access, borrow or identity
-    #[arg(long)]
-    kind: Option<String>,
-}
-
 /// A request.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct RequestArgument {
     /// The id, from `keyward approvals list`
     #[arg(value_parser = parse_id)]
@@ -55,7 +57,7 @@ pub(crate) struct RequestArgument {
 }
 
 /// Arguments of `approvals approve`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Approve {
     /// Approve without a question, if the request still has this hash from `approvals show`
     #[arg(long, value_name = "HASH")]
@@ -70,18 +72,8 @@ pub(crate) struct Approve {
     which: RequestArgument,
 }
 
-/// Arguments of `approvals reject`.
-#[derive(Args, Debug)]
-pub(crate) struct Reject {
-    /// The reason, which the requester sees
-    #[arg(long, value_name = "TEXT")]
-    reason: String,
-    #[command(flatten)]
-    which: RequestArgument,
-}
-
 /// The settings that a command changes.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Settings {
     /// The approvals that a dangerous change needs
     #[arg(long, value_name = "NUMBER")]
@@ -106,13 +98,13 @@ pub(crate) struct Settings {
 /// The request fails, or the user declines.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
-        Command::List(arguments) => list(session, arguments),
+        Command::List { all, kind } => list(session, *all, kind.as_deref()),
         Command::Show(RequestArgument { id }) => {
             let request = fetch(session, id)?;
             display::request(&mut session.output, &request)
         }
         Command::Approve(arguments) => approve(session, arguments),
-        Command::Reject(Reject { reason, which }) => {
+        Command::Reject { reason, which } => {
             answer(session, &which.id, ("reject", "rejected"), &Answer { reason: reason.clone(), ..Answer::default() })
         }
         Command::Withdraw(RequestArgument { id }) => answer(session, id, ("withdraw", "withdrew"), &Answer::default()),
@@ -149,13 +141,13 @@ fn enable(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
     configure(session, &ConfigChange { approvals: Some(approvals), ..settings.change() })
 }
 
-fn list(session: &mut Session, List { all, kind }: &List) -> Result<(), CliError> {
+fn list(session: &mut Session, all: bool, kind: Option<&str>) -> Result<(), CliError> {
     let client = session.client()?;
-    let requests = all_pages(&[("all", all.then_some("true")), ("kind", kind.as_deref())], |query| {
+    let requests = all_pages(&[("all", all.then_some("true")), ("kind", kind)], |query| {
         let page: RequestPage = data(&client.get(PATH, query)?.ok_or_else(unsupported)?)?;
         Ok((page.requests, page.next))
     })?;
-    display::list(&mut session.output, &requests, *all)
+    display::list(&mut session.output, &requests, all)
 }
 
 fn approve(session: &mut Session, Approve { sha256, yes, reason, which }: &Approve) -> Result<(), CliError> {

@@ -28,7 +28,7 @@ const TAMPERED: u8 = 1;
 pub(crate) const USAGE: u8 = 2;
 
 /// Subcommands of `audit`.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Search records by secret, token, action or outcome
     Search(search::Search),
@@ -45,11 +45,18 @@ pub(crate) enum Command {
     /// Show the latest signed checkpoint of each node's audit stream, to store elsewhere
     Heads,
     /// List the audit devices
-    List(list::List),
+    List {
+        /// Also show replication and options
+        #[arg(long)]
+        detailed: bool,
+    },
     /// Copy the records to a file or standard output on each node
     Enable(device::Enable),
     /// Stop a copy that `enable` started
-    Disable(device::Disable),
+    Disable {
+        /// The name of the device
+        path: String,
+    },
 }
 
 /// Runs a subcommand.
@@ -60,21 +67,20 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Verify(arguments) => verify::run(session, arguments),
         Command::Enable(arguments) => device::enable(session, arguments),
-        Command::Disable(arguments) => device::disable(session, arguments),
+        Command::Disable { path } => device::disable(session, path),
         Command::Prove(arguments) => prove::run(session, arguments),
         Command::Checkpoint(arguments) => prove::checkpoint(session, arguments),
         Command::Keys => prove::keys(session),
         Command::Heads => show_heads(session),
         Command::Search(arguments) => search::run(session, arguments),
         Command::Tail(arguments) => tail::run(session, arguments),
-        Command::List(arguments) => list::run(session, arguments),
+        Command::List { detailed } => list::run(session, *detailed),
     }
 }
 
 /// Fetches the stream heads stored by the cluster, as sent.
 fn cluster_heads(session: &mut Session) -> Result<Value, CliError> {
-    let response = session.client()?.plain().get("sys/audit-heads", &[])?;
-    Ok(response.map(|response| response.body["data"]["heads"].clone()).unwrap_or_default())
+    Ok(session.client()?.plain().get_body("sys/audit-heads", &[])?["data"]["heads"].clone())
 }
 
 /// The signed checkpoints of the heads.

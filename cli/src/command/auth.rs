@@ -19,37 +19,55 @@ use crate::terminal::input;
 use crate::terminal::output::text_cell;
 
 /// The `auth` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the enabled auth methods
-    List(List),
+    List {
+        /// Also show settings
+        #[arg(long)]
+        detailed: bool,
+    },
     /// Enable an auth method
     Enable(Enable),
     /// Disable an auth method, deleting its users or roles and revoking its tokens
-    Disable(Disable),
+    Disable {
+        /// The mount path
+        path: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Change the settings of an auth method
     #[command(after_help = "Example:\n  keyward auth tune -default-lease-ttl=8h userpass")]
-    Tune(Tune),
+    Tune {
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        lockout: Lockout,
+        /// The mount path
+        path: String,
+    },
     /// Move an auth method to another path
-    Move(Move),
+    Move {
+        /// The current mount path
+        from: String,
+        /// The new mount path
+        to: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Take the members of a group from your identity provider or directory
     LinkGroup(group::LinkGroup),
     /// Show the searches of an LDAP login, and the policies that the user would get
     Test(trial::Test),
     /// Show how to log in with an auth method
-    Help(Help),
-}
-
-/// Arguments of `auth list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Also show settings
-    #[arg(long)]
-    detailed: bool,
+    Help {
+        /// A method or its mount path; omit it to list the known methods
+        method: Option<String>,
+    },
 }
 
 /// Settings shared by `auth enable` and `auth tune`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Settings {
     /// Description of the auth method
     #[arg(long, value_name = "TEXT")]
@@ -84,7 +102,7 @@ pub(crate) struct Settings {
 }
 
 /// User lockout settings.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Lockout {
     /// Number of consecutive failed logins that locks a user out
     #[arg(long, value_name = "NUMBER")]
@@ -101,7 +119,7 @@ pub(crate) struct Lockout {
 }
 
 /// A method and where to mount it.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward auth enable -path=people userpass")]
 pub(crate) struct Enable {
     #[command(flatten)]
@@ -116,53 +134,15 @@ pub(crate) struct Enable {
     method: String,
 }
 
-/// Arguments of `auth disable`.
-#[derive(Args, Debug)]
-pub(crate) struct Disable {
-    /// The mount path
-    path: String,
-    #[command(flatten)]
-    force: Force,
-}
-
-/// A method and its new settings.
-#[derive(Args, Debug)]
-pub(crate) struct Tune {
-    #[command(flatten)]
-    settings: Settings,
-    #[command(flatten)]
-    lockout: Lockout,
-    /// The mount path
-    path: String,
-}
-
-/// Arguments of `auth move`.
-#[derive(Args, Debug)]
-pub(crate) struct Move {
-    /// The current mount path
-    from: String,
-    /// The new mount path
-    to: String,
-    #[command(flatten)]
-    force: Force,
-}
-
-/// Arguments of `auth help`.
-#[derive(Args, Debug)]
-pub(crate) struct Help {
-    /// A method or its mount path; omit it to list the known methods
-    method: Option<String>,
-}
-
 /// Runs an `auth` subcommand.
 ///
 /// # Errors
 /// The request fails.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
-        Command::List(arguments) => list(session, &arguments),
+        Command::List { detailed } => list(session, detailed),
         Command::Enable(arguments) => enable(session, &arguments),
-        Command::Disable(Disable { path, force }) => {
+        Command::Disable { path, force } => {
             let path = mount_path(&path)?;
             let client = session.client()?.plain();
             mount::remove(session, &client, &format!("sys/auth/{path}"), force)?;
@@ -171,12 +151,12 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 &format!("Success! Disabled the auth method (if it existed) at: {path}/"),
             )
         }
-        Command::Tune(arguments) => {
-            let path = mount_path(&arguments.path)?;
-            let mut body = arguments.settings.config();
-            body["description"] = json!(arguments.settings.description);
-            body["options"] = input::labels(&arguments.settings.options)?.into();
-            body["user_lockout_config"] = arguments.lockout.config();
+        Command::Tune { settings, lockout, path } => {
+            let path = mount_path(&path)?;
+            let mut body = settings.config();
+            body["description"] = json!(settings.description);
+            body["options"] = input::labels(&settings.options)?.into();
+            body["user_lockout_config"] = lockout.config();
 
             let client = session.client()?.plain();
             let response = client.post(&format!("sys/mounts/auth/{path}/tune"), &given(body))?;
@@ -185,7 +165,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 .output
                 .print_outcome(&format!("tuned auth/{path}/"), &format!("Success! Tuned the auth method at: {path}/"))
         }
-        Command::Move(Move { from, to, force }) => {
+        Command::Move { from, to, force } => {
             let from = format!("auth/{}", mount_path(&from)?);
             let to = format!("auth/{}", mount_path(&to)?);
             let client = session.client()?.plain();
@@ -193,7 +173,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         }
         Command::LinkGroup(arguments) => group::run(session, &arguments),
         Command::Test(arguments) => trial::run(session, &arguments),
-        Command::Help(Help { method }) => help(session, method.as_deref()),
+        Command::Help { method } => help(session, method.as_deref()),
     }
 }
 
@@ -217,7 +197,7 @@ fn enable(session: &mut Session, arguments: &Enable) -> Result<(), CliError> {
     )
 }
 
-fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
+fn list(session: &mut Session, detailed: bool) -> Result<(), CliError> {
     let body = session.client()?.get_body("sys/auth", &[])?;
     if session.output.wrapped(&body)? {
         return Ok(());
@@ -227,7 +207,7 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let row = |(path, method): &(String, MountEntry)| {
         let mut row = vec![path.clone()];
         row.extend([&method.kind, &method.accessor, &method.description].map(|text| text_cell(text.as_deref())));
-        if arguments.detailed {
+        if detailed {
             let config = &method.config;
             row.extend([config.default_lease_ttl, config.max_lease_ttl].map(mount::ttl_cell));
             row.extend([&config.token_type, &method.uuid].map(|text| text_cell(text.as_deref())));
@@ -242,7 +222,7 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     }
 
     let headers = ["Path", "Type", "Accessor", "Description", "Default TTL", "Max TTL", "Token Type", "UUID"];
-    session.output.rows(methods, &headers[..if arguments.detailed { 8 } else { 4 }], &rows)
+    session.output.rows(methods, &headers[..if detailed { 8 } else { 4 }], &rows)
 }
 
 /// Shows how to log in. A path is looked up at the server, a method is not.

@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::shared::secret;
 
 /// The `authz` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Explain why a subject may or may not use a secret, or why a request was denied
     Explain(explain::Explain),

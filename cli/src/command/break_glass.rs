@@ -4,18 +4,19 @@ mod describe;
 mod read;
 mod request;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
 use keyward_api::break_glass::{Access, Comment, ID_PREFIX, Outcome, Page, ReviewRequest, State};
 use keyward_model::text::pasted;
 use keyward_sdk::Client;
 
 use super::Session;
 use crate::error::CliError;
+use crate::shared::flags::id_with;
 use crate::shared::responses::all_pages;
 use crate::terminal::text::escaped;
 
 /// The `break-glass` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 #[command(
     after_help = "Example:\n  keyward break-glass request secret/prod/db -reason=\"production incident\" -ticket=INC-1842 -for=30m\n  keyward approvals approve bg_01JD5Y8E3M5P7R9T1V3X5Z7B9D      # another person\n  keyward break-glass read secret/prod/db\n  keyward break-glass close"
 )]
@@ -25,11 +26,32 @@ pub(crate) enum Command {
     /// Read a secret with your emergency access; the first read starts the window
     Read(read::Read),
     /// End an emergency access, or withdraw your request
-    Close(Close),
+    Close {
+        /// A comment for the reviewer
+        #[arg(long, value_name = "TEXT")]
+        comment: Option<String>,
+        /// Its id [default: your only pending or active access]
+        #[arg(value_parser = id)]
+        id: Option<String>,
+    },
     /// Record whether an emergency access that has ended was justified
-    Review(Review),
+    Review {
+        /// The result of the review
+        #[arg(long, value_enum, ignore_case = true)]
+        outcome: OutcomeName,
+        /// Your findings
+        #[arg(long, value_name = "TEXT")]
+        notes: Option<String>,
+        /// Its id: `bg_…`
+        #[arg(value_parser = id)]
+        id: String,
+    },
     /// List the emergency accesses that are pending, active or not yet reviewed
-    List(List),
+    List {
+        /// Also list emergency accesses that were rejected, have lapsed or were reviewed
+        #[arg(long)]
+        all: bool,
+    },
     /// Show one emergency access
     Show {
         /// Its id: `bg_…`
@@ -38,44 +60,11 @@ pub(crate) enum Command {
     },
 }
 
-/// Arguments of `break-glass close`.
-#[derive(Args, Debug)]
-pub(crate) struct Close {
-    /// A comment for the reviewer
-    #[arg(long, value_name = "TEXT")]
-    comment: Option<String>,
-    /// Its id [default: your only pending or active access]
-    #[arg(value_parser = id)]
-    id: Option<String>,
-}
-
-/// Arguments of `break-glass review`.
-#[derive(Args, Debug)]
-pub(crate) struct Review {
-    /// The result of the review
-    #[arg(long, value_enum, ignore_case = true)]
-    outcome: OutcomeName,
-    /// Your findings
-    #[arg(long, value_name = "TEXT")]
-    notes: Option<String>,
-    /// Its id: `bg_…`
-    #[arg(value_parser = id)]
-    id: String,
-}
-
 /// The values of `-outcome`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum OutcomeName {
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum OutcomeName {
     Justified,
     Unjustified,
-}
-
-/// Arguments of `break-glass list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Also list emergency accesses that were rejected, have lapsed or were reviewed
-    #[arg(long)]
-    all: bool,
 }
 
 /// Runs a `break-glass` subcommand.
@@ -86,10 +75,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Request(arguments) => request::run(session, arguments),
         Command::Read(arguments) => read::run(session, arguments),
-        Command::Close(arguments) => close(session, arguments),
-        Command::Review(arguments) => review(session, arguments),
-        Command::List(arguments) => {
-            let query: &[_] = if arguments.all { &[] } else { &["open"] };
+        Command::Close { comment, id } => close(session, id.as_deref(), comment.clone()),
+        Command::Review { outcome, notes, id } => review(session, id, *outcome, notes.clone()),
+        Command::List { all } => {
+            let query: &[_] = if *all { &[] } else { &["open"] };
             let accesses = list(&session.client()?.plain(), query)?;
             describe::table(session, &accesses)
         }
@@ -100,25 +89,25 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-fn close(session: &mut Session, arguments: &Close) -> Result<(), CliError> {
+fn close(session: &mut Session, id: Option<&str>, comment: Option<String>) -> Result<(), CliError> {
     describe::check_field(session)?;
     let client = session.client()?.plain();
-    let access = arguments.id.as_deref().map_or_else(|| only_running(&client), |id| fetch(&client, id))?;
+    let access = id.map_or_else(|| only_running(&client), |id| fetch(&client, id))?;
     // A requester withdraws a request by rejecting it.
     let step = if access.state == State::Pending { "reject" } else { "close" };
-    let body = Comment { comment: arguments.comment.clone(), reason: None };
+    let body = Comment { comment, reason: None };
     let access = client.post(&format!("break-glass/{}/{step}", access.id), &body)?.parse()?;
     describe::result(session, &access)
 }
 
-fn review(session: &mut Session, arguments: &Review) -> Result<(), CliError> {
+fn review(session: &mut Session, id: &str, outcome: OutcomeName, notes: Option<String>) -> Result<(), CliError> {
     describe::check_field(session)?;
-    let outcome = match arguments.outcome {
+    let outcome = match outcome {
         OutcomeName::Justified => Outcome::Justified,
         OutcomeName::Unjustified => Outcome::Unjustified,
     };
-    let body = ReviewRequest { outcome, notes: arguments.notes.clone() };
-    let access = session.client()?.plain().post(&format!("break-glass/{}/review", arguments.id), &body)?.parse()?;
+    let body = ReviewRequest { outcome, notes };
+    let access = session.client()?.plain().post(&format!("break-glass/{id}/review"), &body)?.parse()?;
     describe::result(session, &access)
 }
 
@@ -153,12 +142,6 @@ fn unsupported() -> CliError {
     CliError::Unexpected("the server has no break-glass API".into())
 }
 
-fn id(text: &str) -> Result<String, String> {
-    let id = pasted(text);
-    let is_valid = id.strip_prefix(ID_PREFIX).is_some_and(|rest| rest.bytes().all(|b| b.is_ascii_alphanumeric()));
-    if is_valid {
-        Ok(id.to_owned())
-    } else {
-        Err("give an id like bg_01J…; `keyward break-glass list` shows them".into())
-    }
+fn id(text: &str) -> Result<String, &'static str> {
+    id_with(ID_PREFIX, pasted(text)).ok_or("give an id like bg_01J…; `keyward break-glass list` shows them")
 }

@@ -4,7 +4,7 @@ use super::Session;
 use crate::error::CliError;
 
 /// Arguments of `completion`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(after_help = "Example:\n  keyward completion bash > ~/.local/share/bash-completion/completions/keyward")]
 pub(crate) struct Arguments {
     /// The shell
@@ -12,7 +12,7 @@ pub(crate) struct Arguments {
     shell: Shell,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, clap::ValueEnum)]
 enum Shell {
     Bash,
     Zsh,

@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
+use crate::shared::responses::strings;
 use crate::terminal::text::trim;
 
 const DEFAULT_MOUNT: &str = "database";
 
 /// The `database` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Connect to a PostgreSQL, MySQL or MariaDB server, or change a connection
     Connect(connect::Connect),
@@ -32,7 +33,7 @@ pub(crate) enum Command {
 }
 
 /// The mount of the engine.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Mount {
     /// The mount of the database engine
     #[arg(long, value_name = "PATH", default_value = DEFAULT_MOUNT)]
@@ -40,7 +41,7 @@ pub(crate) struct Mount {
 }
 
 /// The role or connection to delete.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Removal {
     #[command(flatten)]
     mount: Mount,
@@ -88,7 +89,7 @@ impl Mount {
     /// The names in a folder; none if the mount does not exist.
     fn names(&self, client: &Client, folder: &str) -> Result<Vec<String>, CliError> {
         let listed = data(client, Method::List, &format!("{}/{folder}", self.name()))?.unwrap_or_default();
-        Ok(listed["keys"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
+        Ok(strings(&listed["keys"]).map(str::to_owned).collect())
     }
 
     fn absent(&self, what: &str, name: &str) -> CliError {

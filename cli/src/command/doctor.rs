@@ -28,7 +28,7 @@ pub(crate) const USAGE: u8 = 3;
 const _: () = assert!(keyward_doctor::RESERVE_BYTES == keyward_server::boot::RESERVE_BYTES);
 
 /// Arguments of `doctor`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(after_help = "Exit code: 0 healthy, 1 warnings, 2 failures, 3 the checks could not be run.")]
 pub(crate) struct Arguments {
     /// The server's configuration [default: /etc/keyward/keyward.toml, when checking that server]

@@ -25,12 +25,16 @@ use crate::shared::secret;
 const ATTEMPTS_MAX: usize = 32;
 
 /// The `egress` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Allow the server to send a secret, or those of a folder, to a destination
     Allow(Box<allow::Arguments>),
     /// List the rules that apply to a secret, or those in a folder
-    List(list::Arguments),
+    List {
+        /// `mount/path` or a URI; a folder ends with a slash [default: all mounts]
+        #[arg(value_name = "SECRET")]
+        name: Option<String>,
+    },
     /// Remove rules of a secret or folder
     Remove(remove::Arguments),
     /// Show whether the rules allow a destination, without connecting to it
@@ -38,7 +42,7 @@ pub(crate) enum Command {
 }
 
 /// A secret or folder.
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct Name {
     /// `mount/path` or a URI; a folder ends with a slash
     #[arg(value_name = "SECRET")]
@@ -55,7 +59,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     let client = session.client()?.plain();
     match command {
         Command::Allow(arguments) => allow::run(session, &client, arguments),
-        Command::List(arguments) => list::run(session, &client, arguments),
+        Command::List { name } => list::run(session, &client, name.as_deref()),
         Command::Remove(arguments) => remove::run(session, &client, arguments),
         Command::Test(arguments) => test::run(session, &client, arguments),
     }

@@ -13,7 +13,7 @@ use super::Session;
 use crate::error::{CliError, lower, server_hints};
 
 /// The `exec` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Send an HTTP request that contains a secret or is signed with one
     Http(http::Http),

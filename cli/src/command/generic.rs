@@ -15,7 +15,7 @@ use crate::terminal::text::trim;
 use crate::terminal::{input, vault_words};
 
 /// Arguments of `read`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub(crate) struct Read {
     /// The path below /v1/
     path: String,
@@ -24,7 +24,7 @@ pub(crate) struct Read {
 }
 
 /// Arguments of `write`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  keyward write auth/userpass/users/ann password=- token_policies=app\n  keyward write -force sys/rotate"
 )]
@@ -39,7 +39,7 @@ pub(crate) struct Write {
 }
 
 /// Arguments of `patch`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(after_help = "Example:\n  keyward patch pki/roles/example.internal ttl=72h")]
 pub(crate) struct Patch {
     /// The path below /v1/
@@ -52,7 +52,7 @@ pub(crate) struct Patch {
 }
 
 /// Arguments of `list`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub(crate) struct List {
     /// Also show the details that the server has for each key
     #[arg(long)]
@@ -62,7 +62,7 @@ pub(crate) struct List {
 }
 
 /// Arguments of `delete`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub(crate) struct Delete {
     /// The path below /v1/
     path: String,
@@ -73,7 +73,7 @@ pub(crate) struct Delete {
 }
 
 /// Arguments of `unwrap`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  keyward unwrap -              (the wrapping token on standard input)\n  KEYWARD_TOKEN=… keyward unwrap (the wrapping token as the client token)"
 )]

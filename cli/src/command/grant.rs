@@ -13,7 +13,7 @@ use super::Session;
 use crate::error::CliError;
 
 /// The `grant` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Request a grant, limited by purpose, uses and time
     Create(create::Create),

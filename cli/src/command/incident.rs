@@ -22,6 +22,7 @@ use self::describe::Detail;
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::{Flag, confirm};
+use crate::shared::flags::id_with;
 use crate::shared::responses::all_pages;
 use crate::shared::{checklist, peers, secret};
 use crate::terminal::input;
@@ -35,7 +36,7 @@ const CLOCK_AHEAD_S: i64 = 300;
 const TIMER_STEP_S: u64 = 3;
 
 /// The `incident` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 #[command(
     after_help = "Example:\n  keyward incident open -principal=alice -since=7d\n  keyward incident status inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D\n  keyward incident confirm -revoked=secret/prod/shop#STRIPE_KEY inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D"
 )]
@@ -43,7 +44,16 @@ pub(crate) enum Command {
     /// Block a principal and end all that it holds or made, or report a leaked secret; prints a checklist
     Open(Open),
     /// Start rotations for static roles, keys that a hook applies, and keys that you name
-    Rotate(Rotate),
+    Rotate {
+        /// A secret or `PATH#KEY` that no outside system issued, so that a random value can replace it; can be repeated
+        #[arg(long = "generate-for", value_name = "PATH")]
+        generate: Vec<String>,
+        /// How long the old values stay readable [default: 1m; after `offboard`, 24h]
+        #[arg(long, value_name = "DURATION")]
+        overlap: Option<String>,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Show the checklist; exits with 3 while a row is open
     Status {
         /// Also the settings and changes, and the whole of long lists
@@ -75,15 +85,51 @@ pub(crate) enum Command {
         items: Items,
     },
     /// Tick rows: as revoked, or as accepted with a reason
-    Confirm(Confirm),
+    Confirm {
+        /// Why you accept the rows
+        #[arg(long, value_name = "TEXT", required_unless_present = "revoked")]
+        reason: Option<String>,
+        /// A row that no longer works, by its id or as `PATH#KEY`; can be repeated
+        #[arg(long, value_name = "ROW")]
+        revoked: Vec<String>,
+        /// The id of a row to accept; can be repeated
+        #[arg(long = "item", value_name = "ROW")]
+        items: Vec<String>,
+        /// Accept all open rows about changes
+        #[arg(long)]
+        all_changes: bool,
+        #[command(flatten)]
+        target: Target,
+        /// Credentials to accept, as paths or `PATH#KEY`
+        #[arg(required_unless_present_any = ["items", "all_changes", "revoked"])]
+        paths: Vec<String>,
+    },
     /// Let the principal log in again, with a new invitation or secret id; after -block-only, everything works again
-    Lift(Lift),
+    Lift {
+        /// The cause, for the timeline
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Close an incident that has no open row, and disable the older versions with its credentials; its block stays
-    Close(Close),
+    Close {
+        /// Accept all open rows, with the reason
+        #[arg(long, requires = "reason")]
+        force: bool,
+        /// A row that no longer works, by its id or as `PATH#KEY`; can be repeated
+        #[arg(long, value_name = "ROW")]
+        revoked: Vec<String>,
+        /// A comment for the timeline
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        #[command(flatten)]
+        target: Target,
+    },
 }
 
 /// An incident.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Target {
     /// Its id: `inc_…`
     #[arg(value_parser = id)]
@@ -91,7 +137,7 @@ pub(crate) struct Target {
 }
 
 /// Arguments of `incident open`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Open {
     /// A person, a role, an accessor, a SPIFFE ID, `oauth:ISSUER:SUBJECT`, or `-` to read a token from standard input
     #[arg(long, value_name = "NAME", required_unless_present = "secret")]
@@ -116,7 +162,7 @@ pub(crate) struct Open {
 }
 
 /// Arguments of `offboard`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Exits with 3 while a credential that the person made for a service needs -successor or -end.\n\nExample:\n  keyward offboard alice -successor=bob"
 )]
@@ -130,7 +176,7 @@ pub(crate) struct Offboard {
     name: String,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct Common {
     /// Review changes only from this time, date or duration ago, and keep earlier shared items [default: all]
     #[arg(long, value_name = "TIME")]
@@ -159,7 +205,7 @@ struct Common {
 }
 
 /// Arguments of `incident end` and `incident keep`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Items {
     /// The cause, for the timeline
     #[arg(long, value_name = "TEXT")]
@@ -169,67 +215,6 @@ pub(crate) struct Items {
     /// The ids of the items: `it_…`
     #[arg(required = true)]
     items: Vec<String>,
-}
-
-/// Arguments of `incident rotate`.
-#[derive(Args, Debug)]
-pub(crate) struct Rotate {
-    /// A secret or `PATH#KEY` that no outside system issued, so that a random value can replace it; can be repeated
-    #[arg(long = "generate-for", value_name = "PATH")]
-    generate: Vec<String>,
-    /// How long the old values stay readable [default: 1m; after `offboard`, 24h]
-    #[arg(long, value_name = "DURATION")]
-    overlap: Option<String>,
-    #[command(flatten)]
-    target: Target,
-}
-
-/// Arguments of `incident confirm`.
-#[derive(Args, Debug)]
-pub(crate) struct Confirm {
-    /// Why you accept the rows
-    #[arg(long, value_name = "TEXT", required_unless_present = "revoked")]
-    reason: Option<String>,
-    /// A row that no longer works, by its id or as `PATH#KEY`; can be repeated
-    #[arg(long, value_name = "ROW")]
-    revoked: Vec<String>,
-    /// The id of a row to accept; can be repeated
-    #[arg(long = "item", value_name = "ROW")]
-    items: Vec<String>,
-    /// Accept all open rows about changes
-    #[arg(long)]
-    all_changes: bool,
-    #[command(flatten)]
-    target: Target,
-    /// Credentials to accept, as paths or `PATH#KEY`
-    #[arg(required_unless_present_any = ["items", "all_changes", "revoked"])]
-    paths: Vec<String>,
-}
-
-/// Arguments of `incident lift`.
-#[derive(Args, Debug)]
-pub(crate) struct Lift {
-    /// The cause, for the timeline
-    #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
-    #[command(flatten)]
-    target: Target,
-}
-
-/// Arguments of `incident close`.
-#[derive(Args, Debug)]
-pub(crate) struct Close {
-    /// Accept all open rows, with the reason
-    #[arg(long, requires = "reason")]
-    force: bool,
-    /// A row that no longer works, by its id or as `PATH#KEY`; can be repeated
-    #[arg(long, value_name = "ROW")]
-    revoked: Vec<String>,
-    /// A comment for the timeline
-    #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
-    #[command(flatten)]
-    target: Target,
 }
 
 /// Runs an `incident` subcommand.
@@ -254,7 +239,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::Report(arguments) => report::run(session, arguments),
         Command::List { all } => list(session, *all),
-        Command::Rotate(Rotate { generate, overlap, target }) => {
+        Command::Rotate { generate, overlap, target } => {
             let body = Step { secrets: generate.clone(), overlap: overlap.clone(), ..Step::default() };
             let incident = step(session, target, "rotate", &body)?;
             // A row whose rotation did not start still offers one, unless it had to be named.
@@ -270,7 +255,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let body = Step { items: items.clone(), successor: successor.clone(), ..because(reason.as_ref()) };
             step(session, target, "keep", &body).map(drop)
         }
-        Command::Confirm(Confirm { reason, revoked, items, all_changes, target, paths }) => {
+        Command::Confirm { reason, revoked, items, all_changes, target, paths } => {
             let mut body = Step {
                 secrets: paths.clone(),
                 items: items.clone(),
@@ -287,11 +272,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             }
             step(session, target, "confirm", &body).map(drop)
         }
-        Command::Lift(Lift { reason, target }) => {
+        Command::Lift { reason, target } => {
             let incident = step(session, target, "lift", &because(reason.as_ref()))?;
             incident.login.map_or(Ok(()), |login| describe::print_login(session, &login))
         }
-        Command::Close(Close { force, revoked, reason, target }) => {
+        Command::Close { force, revoked, reason, target } => {
             warn_of_clock(session)?;
             let body = Step { force: *force, revoked: revoked.clone(), ..because(reason.as_ref()) };
             step(session, target, "close", &body).map(drop)
@@ -470,12 +455,6 @@ fn decode<T: DeserializeOwned>(response: &Response) -> Result<T, CliError> {
         .ok_or_else(|| CliError::Unexpected("it is no incident that this release knows".into()))
 }
 
-fn id(text: &str) -> Result<String, String> {
-    let id = pasted(text);
-    let is_valid = id.strip_prefix(ID_PREFIX).is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    if is_valid {
-        Ok(id.to_owned())
-    } else {
-        Err("give an id like inc_01J…; `keyward incident list` shows them".into())
-    }
+fn id(text: &str) -> Result<String, &'static str> {
+    id_with(ID_PREFIX, pasted(text)).ok_or("give an id like inc_01J…; `keyward incident list` shows them")
 }

@@ -36,7 +36,7 @@ use crate::shared::{responses, variables};
 use crate::terminal::text::trim;
 
 /// The `kv` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Write a new version
     Put(value::Put),
@@ -94,11 +94,16 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Metadata(metadata::Command),
     /// Upgrade a KV mount from version 1 to version 2
-    EnableVersioning(EnableVersioning),
+    EnableVersioning {
+        /// The mount
+        mount: String,
+        #[command(flatten)]
+        force: Force,
+    },
 }
 
 /// A folder's name, with an optional separate mount.
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct Folder {
     /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
@@ -108,7 +113,7 @@ struct Folder {
 }
 
 /// Arguments of `kv list`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct List {
     /// List the secrets of all subfolders, too
     #[arg(long, short)]
@@ -119,15 +124,6 @@ pub(crate) struct List {
     /// The folder, as `mount/path`
     #[arg(default_value = "")]
     path: String,
-}
-
-/// Arguments of `kv enable-versioning`.
-#[derive(Args, Debug)]
-pub(crate) struct EnableVersioning {
-    /// The mount
-    mount: String,
-    #[command(flatten)]
-    force: Force,
 }
 
 /// Runs a `kv` subcommand.
@@ -153,7 +149,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Import(arguments) => import::import(session, &arguments),
         Command::Classify(arguments) => classify::classify(session, &arguments),
         Command::Metadata(command) => metadata::run(session, command),
-        Command::EnableVersioning(arguments) => enable_versioning(session, &arguments),
+        Command::EnableVersioning { mount, force } => enable_versioning(session, trim(&mount), force),
     }
 }
 
@@ -178,15 +174,14 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     if arguments.recursive {
         return folder::list(session, &client, &location.in_kv_mount()?);
     }
-    responses::keys(session, &client, &location.listing())
+    responses::print_list(session, &client, &location.listing(), false)
 }
 
-fn enable_versioning(session: &mut Session, arguments: &EnableVersioning) -> Result<(), CliError> {
-    let mount = trim(&arguments.mount);
+fn enable_versioning(session: &mut Session, mount: &str, force: Force) -> Result<(), CliError> {
     let body = json!({"options": {"version": "2"}});
     let path = format!("sys/mounts/{mount}/tune");
     let client = session.client()?.plain();
-    let response = arguments.force.send_guarded(&session.output, &client, |client| client.post(&path, &body))?;
+    let response = force.send_guarded(&session.output, &client, |client| client.post(&path, &body))?;
     session.output.warnings(&response.body);
     session.output.print_outcome(
         &format!("{mount}/ keeps versions now"),

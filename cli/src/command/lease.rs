@@ -1,78 +1,59 @@
 //! `lease`: listing, look-up, renewal and revocation of leases, and the queue of revocations.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use keyward_sdk::{Error, Method, Refusal};
 use serde_json::{Value, json};
 
 use super::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::terminal::output::{Format, cell};
 use crate::terminal::text::trim;
 
 /// The `lease` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the IDs of all leases below a prefix
-    List(List),
+    List {
+        /// A path such as database/creds/app; all leases if omitted
+        prefix: Option<String>,
+    },
     /// Show the details of a lease
-    Lookup(LeaseArgument),
+    Lookup {
+        /// The lease ID, from `keyward lease list`
+        id: String,
+    },
     /// Renew a lease
     #[command(after_help = "Example:\n  keyward lease renew -increment=1h database/creds/app/ID")]
-    Renew(Renew),
+    Renew {
+        /// Requested TTL, counted from now
+        #[arg(long, short, value_name = "DURATION")]
+        increment: Option<String>,
+        /// The lease ID, from `keyward lease list`
+        id: String,
+    },
     /// Revoke a lease, or all leases below a prefix, with their tokens or secrets
     #[command(after_help = "Examples:\n  keyward lease revoke database/creds/app/ID\n  \
                             keyward lease revoke -prefix database/creds/app")]
-    Revoke(Revoke),
+    Revoke {
+        /// Treat the ID as a prefix and revoke all matching leases
+        #[arg(long, value_name = "BOOL")]
+        prefix: Option<bool>,
+        /// Remove the leases even if their secrets cannot be revoked
+        #[arg(long, short, requires = "prefix")]
+        force: bool,
+        /// With =false, only queue the revocation, which is the default under the names vault and bao
+        #[arg(long, value_name = "BOOL")]
+        sync: Option<bool>,
+        /// The lease ID or prefix
+        id: String,
+    },
     /// Show the leases that have ended and are not revoked yet, with the cause and the next try
-    Queue(Queue),
-}
-
-/// Arguments of `lease list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// A path such as database/creds/app; all leases if omitted
-    prefix: Option<String>,
-}
-
-/// Arguments of `lease queue`.
-#[derive(Args, Debug)]
-pub(crate) struct Queue {
-    /// The most leases to show, or `none`
-    #[arg(long, value_name = "NUMBER", default_value = "100")]
-    limit: String,
-}
-
-/// A lease.
-#[derive(Args, Debug)]
-pub(crate) struct LeaseArgument {
-    /// The lease ID, from `keyward lease list`
-    id: String,
-}
-
-/// Arguments of `lease renew`.
-#[derive(Args, Debug)]
-pub(crate) struct Renew {
-    /// Requested TTL, counted from now
-    #[arg(long, short, value_name = "DURATION")]
-    increment: Option<String>,
-    /// The lease ID, from `keyward lease list`
-    id: String,
-}
-
-/// Arguments of `lease revoke`.
-#[derive(Args, Debug)]
-pub(crate) struct Revoke {
-    /// Treat the ID as a prefix and revoke all matching leases
-    #[arg(long, value_name = "BOOL")]
-    prefix: Option<bool>,
-    /// Remove the leases even if their secrets cannot be revoked
-    #[arg(long, short, requires = "prefix")]
-    force: bool,
-    /// With =false, only queue the revocation, which is the default under the names vault and bao
-    #[arg(long, value_name = "BOOL")]
-    sync: Option<bool>,
-    /// The lease ID or prefix
-    id: String,
+    Queue {
+        /// The most leases to show, or `none`
+        #[arg(long, value_name = "NUMBER", default_value = "100")]
+        limit: String,
+    },
 }
 
 /// Runs a `lease` subcommand.
@@ -81,20 +62,17 @@ pub(crate) struct Revoke {
 /// The request fails, or the server has no leases.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
-        Command::List(List { prefix }) => list(session, trim(prefix.as_deref().unwrap_or_default())),
-        Command::Queue(Queue { limit }) => queue(session, limit.trim()),
-        Command::Lookup(LeaseArgument { id }) => {
+        Command::List { prefix } => list(session, trim(prefix.as_deref().unwrap_or_default())),
+        Command::Queue { limit } => queue(session, limit.trim()),
+        Command::Lookup { id } => {
             let body = put(session, "sys/leases/lookup", &json!({"lease_id": id.trim()}))?;
             if body["data"]["id"].is_null() && !body["wrap_info"].is_object() {
                 return Err(CliError::missing_field("id"));
             }
             session.output.envelope(&body, &body["data"])
         }
-        Command::Renew(Renew { increment, id }) => {
-            let mut request = json!({"lease_id": id.trim()});
-            if let Some(increment) = increment {
-                request["increment"] = increment.as_str().into();
-            }
+        Command::Renew { increment, id } => {
+            let request = given(json!({"lease_id": id.trim(), "increment": increment}));
             let body = put(session, "sys/leases/renew", &request)?;
             let rendered = json!({
                 "lease_id": body["lease_id"],
@@ -103,7 +81,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             });
             session.output.envelope(&body, &rendered)
         }
-        Command::Revoke(Revoke { prefix, force, sync, id }) => {
+        Command::Revoke { prefix, force, sync, id } => {
             let sync = sync.unwrap_or(!session.output.has_vault_words());
             let in_vault = match (prefix.unwrap_or_default(), force, sync) {
                 (true, true, _) => format!("Success! Force revoked any leases with prefix: {id}"),

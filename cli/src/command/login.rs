@@ -32,7 +32,7 @@ use crate::shared::login::method::{self, Attempt};
 use crate::terminal::input;
 
 /// Arguments of `login`.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Args, Clone)]
 #[command(
     after_help = "Examples:\n  keyward login LINK                               (accepts your invitation)\n  keyward login                                    (repeats the last login, or asks for a token)\n  keyward login -method=userpass username=ann      (asks for the password)\n  keyward login -method=approle role_id=ID          (asks for the secret id)\n  keyward login -method=approle role_id=@FILE secret_id=@FILE\n  keyward login -method=oidc                       (opens the browser)\n  keyward login -method=jwt role=ci jwt=@FILE\n  keyward login -method=kubernetes role=web\n  keyward login -method=cert -client-cert=FILE -client-key=FILE"
 )]
@@ -278,7 +278,7 @@ fn given_token(session: &mut Session, words: &[String]) -> Result<Hidden, CliErr
             let token = method::text(&mut input::members(words)?.members, "token")?.unwrap_or_default();
             Some(pasted(&token).to_owned())
                 .filter(|token| !token.is_empty())
-                .ok_or_else(|| CliError::Usage("nothing was given for the token".into()))?
+                .ok_or_else(|| CliError::not_given("token"))?
         }
         [token] if !token.contains('=') => {
             session.warn_exposed(&["the token".to_owned()], "omit it to be prompted");

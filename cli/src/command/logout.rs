@@ -9,7 +9,7 @@ use super::Session;
 use crate::error::CliError;
 
 /// Arguments of `logout`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Revoking a token also ends its child tokens and leases.\n\
                         A root token that never expires is only removed, because it may be the last one.")]
 pub(crate) struct Arguments {

@@ -20,7 +20,7 @@ const APPROLE_FIELDS: &[&str] = &["instructions", "role_id", "secret_id"];
 const PRINTED_CA_BYTES_MAX: usize = 16 * 1024;
 
 /// The `machine` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Add a machine, by default with an AppRole, and print the lines with which it logs in
     #[command(
@@ -51,7 +51,7 @@ pub(crate) enum Command {
 }
 
 /// Arguments of `machine add`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Add {
     /// A new name, in lower case
     name: String,
@@ -93,7 +93,7 @@ pub(crate) struct Add {
 }
 
 /// Arguments of `machine rotate`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rotate {
     /// The machine
     name: String,
@@ -104,7 +104,7 @@ pub(crate) struct Rotate {
     login: LoginOptions,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct LoginOptions {
     /// The end of the new secret id: a last day in UTC, a time, or a duration such as 90d [default: none]
     #[arg(long, value_name = "WHEN")]

@@ -18,7 +18,7 @@ use crate::terminal::output::Format;
 const NOT_ASKED: &str = "the second factor is set up, but not asked for at login: an administrator turns that on with `keyward mfa require`";
 
 /// The `mfa` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Set up an authenticator app: shows a QR code, asks for one code, and prints recovery codes
     #[command(alias = "enroll")]
@@ -46,7 +46,7 @@ pub(crate) enum Command {
 }
 
 /// The choice of a method.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct MethodArgument {
     /// The id or name of the TOTP method, if there are several
     #[arg(long, value_name = "METHOD")]
@@ -54,7 +54,7 @@ pub(crate) struct MethodArgument {
 }
 
 /// A code.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct CodeArgument {
     /// The code, or `-` for standard input [default: ask]
     #[arg(value_name = "CODE")]

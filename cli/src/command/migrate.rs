@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const EXIT_DIFFERENT: u8 = 1;
 
 /// The steps of a migration, in their order.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 #[command(
     after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount backed by a running store, the server does the work. It continues if you stop this command; run it again to see the progress.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
 )]
@@ -43,38 +43,30 @@ pub(crate) enum Command {
     /// Compare every copied value with the external store
     Verify(Mount),
     /// Copy the remaining changes and serve the mount from Keyward
-    Switch(Switch),
+    Switch {
+        /// Write local changes back to the external store and serve the mount from there again
+        #[arg(long)]
+        back: bool,
+        #[command(flatten)]
+        force: Force,
+        /// The mount
+        mount: String,
+    },
     /// Remove the copied secrets
     Cancel(Mount),
     /// Make the migration permanent and delete the connection settings of the external store
-    Finish(Finish),
+    Finish {
+        #[command(flatten)]
+        force: Force,
+        /// The mount
+        mount: String,
+    },
 }
 
 /// Arguments of the steps that take only a mount.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Mount {
     /// The mount that is backed by an external store
-    mount: String,
-}
-
-/// Arguments of `migrate switch`.
-#[derive(Args, Debug)]
-pub(crate) struct Switch {
-    /// Write local changes back to the external store and serve the mount from there again
-    #[arg(long)]
-    back: bool,
-    #[command(flatten)]
-    force: Force,
-    /// The mount
-    mount: String,
-}
-
-/// Arguments of `migrate finish`.
-#[derive(Args, Debug)]
-pub(crate) struct Finish {
-    #[command(flatten)]
-    force: Force,
-    /// The mount
     mount: String,
 }
 
@@ -89,9 +81,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Plan(of) => return plan(session, &client, trim(&of.mount)),
         Command::Copy(of) => ("copy", &of.mount, Force::default()),
         Command::Verify(of) => ("verify", &of.mount, Force::default()),
-        Command::Switch(Switch { back, mount, force }) => (if *back { "back" } else { "switch" }, mount, *force),
+        Command::Switch { back, mount, force } => (if *back { "back" } else { "switch" }, mount, *force),
         Command::Cancel(of) => ("cancel", &of.mount, Force::default()),
-        Command::Finish(Finish { mount, force }) => ("finish", mount, *force),
+        Command::Finish { mount, force } => ("finish", mount, *force),
     };
 
     let mount = trim(mount);

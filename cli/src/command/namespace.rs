@@ -15,7 +15,7 @@ use crate::terminal::text::trim;
 const ROUTE: &str = "sys/namespaces";
 
 /// The `namespace` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the namespaces
     List {
@@ -58,14 +58,14 @@ pub(crate) enum Command {
 }
 
 /// A namespace.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// Its name
     path: String,
 }
 
 /// A namespace and its metadata.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Settings {
     #[command(flatten)]
     name: Name,
@@ -84,7 +84,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         client.put(trim(&format!("{ROUTE}/api-lock/{verb}/{}", path.unwrap_or_default())), &body)
     };
     let response = match command {
-        Command::List { detailed: false } => return responses::keys(session, &client, ROUTE),
+        Command::List { detailed: false } => return responses::print_list(session, &client, ROUTE, false),
         Command::List { detailed: true } => return list_detailed(session, &client.plain()),
         Command::Lookup(name) => client.get(&name.route(), &[])?.ok_or_else(|| name.absent())?,
         // An empty map would clear the metadata of an existing namespace.
@@ -128,6 +128,6 @@ fn list_detailed(session: &mut Session, client: &Client) -> Result<(), CliError>
     let row = |(name, info): (&String, &Value)| {
         vec![cell(&json!(name)), cell(&info["custom_metadata"]), cell(&info["id"]), cell(&info["path"])]
     };
-    let rows: Vec<_> = namespaces.as_object().into_iter().flatten().map(row).collect();
-    session.output.rows(namespaces, &["Keys", "custom_metadata", "id", "path"], &rows)
+    let rows = namespaces.as_object().into_iter().flatten().map(row);
+    session.output.rows(namespaces, &["Keys", "custom_metadata", "id", "path"], rows)
 }

@@ -14,10 +14,31 @@ use crate::terminal::input;
 use crate::terminal::output::{duration, text_cell};
 
 /// The `notifications` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Define a channel, or change the given settings of one; a new channel's signing key is shown once
-    Set(Set),
+    #[command(
+        after_help = "Examples:\n  keyward notifications set security -url=-\n  keyward notifications set pager -url=@pager-url.txt -events=break_glass"
+    )]
+    Set {
+        #[command(flatten)]
+        name: Name,
+        /// The webhook's URL, which is a secret: `-` reads it from standard input, `@FILE` from a file
+        #[arg(long, value_name = "URL")]
+        url: Option<String>,
+        /// The form of the calls [default: by the URL's host]
+        #[arg(long, value_name = "FORM", value_parser = ["json", "slack", "teams"])]
+        payload: Option<String>,
+        /// Topics like `break_glass`, events like `approval.requested`, or `*` [default: *]
+        #[arg(long, value_name = "LIST", value_delimiter = ',')]
+        events: Vec<String>,
+        /// PEM file with the only authorities to trust for the receiver
+        #[arg(long, value_name = "FILE")]
+        url_ca_file: Option<String>,
+        /// File with the signing key, or `-` [default: a generated key]
+        #[arg(long, value_name = "FILE")]
+        signing_key_file: Option<String>,
+    },
     /// Show a channel
     Get(Name),
     /// List the channels, with their queues and failures
@@ -26,55 +47,26 @@ pub(crate) enum Command {
     /// Send a signed test message
     Test(Name),
     /// Replace the signing key; calls carry both signatures for a while
-    RotateKey(RotateKey),
+    RotateKey {
+        #[command(flatten)]
+        name: Name,
+        /// How long earlier keys still sign; 0 ends them at once [default: 7d]
+        #[arg(long, value_name = "DURATION")]
+        overlap: Option<String>,
+        /// File with the new key, or `-` [default: a generated key]
+        #[arg(long, value_name = "FILE")]
+        signing_key_file: Option<String>,
+    },
     /// Delete a channel, and the notifications that wait for it
     Delete(Name),
 }
 
 /// A channel.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// The channel's name
     #[arg(value_parser = flags::channel_name)]
     name: String,
-}
-
-/// Arguments of `notifications set`.
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Examples:\n  keyward notifications set security -url=-\n  keyward notifications set pager -url=@pager-url.txt -events=break_glass"
-)]
-pub(crate) struct Set {
-    #[command(flatten)]
-    name: Name,
-    /// The webhook's URL, which is a secret: `-` reads it from standard input, `@FILE` from a file
-    #[arg(long, value_name = "URL")]
-    url: Option<String>,
-    /// The form of the calls [default: by the URL's host]
-    #[arg(long, value_name = "FORM", value_parser = ["json", "slack", "teams"])]
-    payload: Option<String>,
-    /// Topics like `break_glass`, events like `approval.requested`, or `*` [default: *]
-    #[arg(long, value_name = "LIST", value_delimiter = ',')]
-    events: Vec<String>,
-    /// PEM file with the only authorities to trust for the receiver
-    #[arg(long, value_name = "FILE")]
-    url_ca_file: Option<String>,
-    /// File with the signing key, or `-` [default: a generated key]
-    #[arg(long, value_name = "FILE")]
-    signing_key_file: Option<String>,
-}
-
-/// Arguments of `notifications rotate-key`.
-#[derive(Args, Debug)]
-pub(crate) struct RotateKey {
-    #[command(flatten)]
-    name: Name,
-    /// How long earlier keys still sign; 0 ends them at once [default: 7d]
-    #[arg(long, value_name = "DURATION")]
-    overlap: Option<String>,
-    /// File with the new key, or `-` [default: a generated key]
-    #[arg(long, value_name = "FILE")]
-    signing_key_file: Option<String>,
 }
 
 /// Runs a `notifications` subcommand.
@@ -85,7 +77,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     let client = session.client()?.plain();
 
     let response = match command {
-        Command::Set(Set { name, url, payload, events, url_ca_file, signing_key_file }) => {
+        Command::Set { name, url, payload, events, url_ca_file, signing_key_file } => {
             let members = json!({
                 "url": url.as_deref().map(|url| read_url(session, url)).transpose()?,
                 "format": payload,
@@ -95,7 +87,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             });
             name.at(&client).post("", members)?
         }
-        Command::RotateKey(RotateKey { name, overlap, signing_key_file }) => {
+        Command::RotateKey { name, overlap, signing_key_file } => {
             let members = json!({ "overlap": overlap, "signing_key": file(signing_key_file.as_deref())? });
             name.at(&client).post("/rotate-key", members)?
         }
@@ -111,8 +103,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 }
 
 fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let response = client.get("sys/notifications/status", &[])?;
-    let status: Status = response.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
+    let status: Status = client.get_data("sys/notifications/status", &[])?.unwrap_or_default();
     if status.channels.is_empty() {
         let hint = "define one: `keyward notifications set NAME -url=-`".to_owned();
         return Err(CliError::Absent("there are no notification channels".into(), Some(hint)));
@@ -128,9 +119,8 @@ fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
         row.extend([waiting, channel.dropped.to_string(), text_cell(channel.last_error.as_deref())]);
         row
     };
-    let rows: Vec<_> = status.channels.iter().map(row).collect();
     let headers = ["Channel", "Receiver", "Payload", "Events", "Waiting", "Lost", "Last error"];
-    session.output.rows(&json!(status.channels), &headers, &rows)
+    session.output.rows(&json!(status.channels), &headers, status.channels.iter().map(row))
 }
 
 fn read_url(session: &mut Session, word: &str) -> Result<Value, CliError> {

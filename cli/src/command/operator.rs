@@ -46,7 +46,7 @@ use crate::shared::responses::read_data;
 use crate::terminal::cells::cell_of;
 
 /// Subcommands of `operator`.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Initialise a new server; its keys are shown only once
     #[command(after_help = "Examples:\n  keyward operator init\n  \
@@ -82,9 +82,18 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Raft(raft::Command),
     /// Remove a node from the cluster
-    Remove(cluster::Remove),
+    Remove {
+        /// The member's ID or name, as shown by `keyward operator members`
+        id: String,
+        /// Remove the node even if too few other nodes are reachable to keep a quorum
+        #[arg(long)]
+        force: bool,
+    },
     /// Promote a learner to voter without waiting for it to stabilise
-    Promote(cluster::Member),
+    Promote {
+        /// The member's ID or name, as shown by `keyward operator members`
+        id: String,
+    },
     /// Transfer leadership to another node
     StepDown,
     /// Rotate the CA that signs node certificates, without interrupting connections
@@ -106,7 +115,11 @@ pub(crate) enum Command {
     /// Restore the newest backup into a temporary directory, verify it, and record the result
     Rehearse(rehearse::Rehearse),
     /// End the pause after a restore, recovery, move or import, so that the cluster calls external systems again
-    Resume(restore::Resume),
+    Resume {
+        /// Resume although the original cluster seems to be running
+        #[arg(long)]
+        force: bool,
+    },
     /// Show where the destroyed versions of a secret can still be recovered, and when the last copy expires
     Erasure(erasure::Erasure),
 }
@@ -132,12 +145,12 @@ impl Command {
             self,
             Self::Seals(_)
                 | Self::Rotate(_)
-                | Self::Remove(_)
-                | Self::Promote(_)
+                | Self::Remove { .. }
+                | Self::Promote { .. }
                 | Self::Formats(_)
                 | Self::Backup(_)
                 | Self::Rehearse(_)
-                | Self::Resume(_)
+                | Self::Resume { .. }
                 | Self::Erasure(_)
         )
     }
@@ -163,8 +176,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::JoinToken(arguments) => cluster::join_token(session, arguments),
         Command::Members => cluster::members(session),
         Command::Raft(command) => raft::run(session, command),
-        Command::Remove(arguments) => cluster::remove(session, arguments),
-        Command::Promote(arguments) => cluster::promote(session, arguments),
+        Command::Remove { id, force } => cluster::remove(session, id.trim(), *force),
+        Command::Promote { id } => cluster::promote(session, id.trim()),
         Command::StepDown => cluster::step_down(session),
         Command::RotateCa => cluster::rotate_ca(session),
         Command::Formats(arguments) => formats::run(session, arguments),
@@ -174,7 +187,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Rehearse(arguments) => rehearse::run(session, arguments),
         Command::Restore(arguments) => restore::run(session, arguments),
         Command::Erasure(arguments) => erasure::run(session, arguments),
-        Command::Resume(arguments) => restore::resume(session, arguments),
+        Command::Resume { force } => restore::resume(session, *force),
     }
 }
 

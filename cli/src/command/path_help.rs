@@ -9,19 +9,12 @@ use crate::error::CliError;
 use crate::terminal::output::Format;
 use crate::terminal::text::trim;
 
-/// Arguments of `path-help`.
-#[derive(clap::Args, Debug)]
-pub(crate) struct Arguments {
-    /// The path below /v1/
-    path: String,
-}
-
 /// Prints the help, or its OpenAPI document for JSON and YAML output.
 ///
 /// # Errors
 /// The request fails, or the server has no help.
-pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
-    let path = trim(&arguments.path);
+pub(crate) fn run(session: &mut Session, path: &str) -> Result<(), CliError> {
+    let path = trim(path);
     let client = session.client()?;
 
     // Keyward is asked first, because it would take Vault's request for an ordinary read.

@@ -12,11 +12,12 @@ use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::shared::members::{Change, PATH, Remove, Rename, change, list, remove, rename, send};
 use crate::terminal::input;
 
 /// The `people` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Add a person, and print the link with which they choose a password
     #[command(
@@ -101,10 +102,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::List => list(session, PATH),
         Command::Change { rights, sso: None, .. } => change(session, PATH, rights),
         Command::Change { rights, sso, mount } => {
-            let mut login = json!({ "sso": sso });
-            if let Some(mount) = mount {
-                login["mount"] = mount.as_str().into();
-            }
+            let login = given(json!({ "sso": sso, "mount": mount }));
             send(session, &format!("{PATH}/{}/sso", rights.name), &login, &["instructions"])
         }
         Command::Rename(arguments) => rename(session, PATH, arguments),

@@ -9,40 +9,37 @@ mod rotate;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
-use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_sdk::{Client, Error, Refusal};
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use super::Session;
 use crate::error::CliError;
+use crate::shared::mount::look_up;
+use crate::shared::responses::strings;
 use crate::terminal::input;
 use crate::terminal::text::trim;
 
 /// The `pki` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Create a root, an intermediate and a role for a domain; keep whatever exists already
     Init(init::Init),
     /// Issue a certificate with a new key
     Issue(issue::Issue),
     /// Revoke a certificate
-    Revoke(Revoke),
+    #[command(after_help = "Example:\n  keyward pki revoke tls/web.example.internal.crt")]
+    Revoke {
+        #[command(flatten)]
+        mount: Mount,
+        /// A serial number, or a file (PEM, DER or PKCS #7) whose first certificate is meant
+        certificate: String,
+    },
     /// Replace the root and the intermediate of `pki init`; clients that trust the old root keep working
     Rotate(rotate::Rotate),
 }
 
-/// Arguments of `pki revoke`.
-#[derive(Args, Debug)]
-#[command(after_help = "Example:\n  keyward pki revoke tls/web.example.internal.crt")]
-pub(crate) struct Revoke {
-    #[command(flatten)]
-    mount: Mount,
-    /// A serial number, or a file (PEM, DER or PKCS #7) whose first certificate is meant
-    certificate: String,
-}
-
-#[derive(Args, Debug)]
-struct Mount {
+#[derive(Args)]
+pub(crate) struct Mount {
     /// Path of the PKI engine
     #[arg(long, value_name = "PATH", default_value = "pki")]
     mount: String,
@@ -59,12 +56,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Init(arguments) => init::run(session, &client.plain(), arguments),
         Command::Issue(arguments) => issue::run(session, &client, arguments),
         Command::Rotate(arguments) => rotate::run(session, &client.plain(), arguments),
-        Command::Revoke(arguments) => revoke(session, &client.plain(), arguments),
+        Command::Revoke { mount, certificate } => revoke(session, &client.plain(), mount, certificate),
     }
 }
 
-fn revoke(session: &mut Session, client: &Client, arguments: &Revoke) -> Result<(), CliError> {
-    let Revoke { mount, certificate } = arguments;
+fn revoke(session: &mut Session, client: &Client, mount: &Mount, certificate: &str) -> Result<(), CliError> {
     let body = match serial_number(certificate) {
         // A file's name may look like a serial number.
         Some(serial) if !Path::new(certificate).exists() => json!({ "serial_number": serial }),
@@ -112,18 +108,13 @@ impl Mount {
     /// The `data` at a path, or of a list if the path ends with a slash; null if there is nothing.
     fn read(&self, client: &Client, below: &str) -> Result<Value, Error> {
         let query: &[(&str, &str)] = if below.ends_with('/') { &[("list", "true")] } else { &[] };
-        Ok(client.get(&self.path(below), query)?.map_or(Value::Null, |response| response.body["data"].clone()))
+        Ok(client.get_body(&self.path(below), query)?["data"].clone())
     }
 
     /// Fails for another type of engine, which might accept any write.
     fn is_visible(&self, client: &Client) -> Result<bool, CliError> {
         let name = self.name();
-        let found = match client.plain().get(&format!("{MOUNT_LOOKUP}{name}"), &[]) {
-            Ok(Some(response)) => response.body["data"].clone(),
-            Err(error) if error.is_invalid_token() => return Err(error.into()),
-            Ok(None) | Err(Error::Refused(Refusal { status: 400 | 403 | 404, .. })) => return Ok(false),
-            Err(error) => return Err(error.into()),
-        };
+        let Some(found) = look_up(client, name)? else { return Ok(false) };
         if found["type"] == "pki" && found["path"] == format!("{name}/") {
             return Ok(true);
         }
@@ -137,5 +128,5 @@ impl Mount {
 }
 
 fn texts(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+    strings(list).collect()
 }

@@ -11,7 +11,7 @@ use crate::shared::confirm::Force;
 use crate::terminal::{input, output};
 
 /// The `policy` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List all policies
     List,
@@ -19,39 +19,31 @@ pub(crate) enum Command {
     #[command(after_help = "Example:\n  keyward policy read app > app.hcl")]
     Read(Name),
     /// Write a policy from a file, or from standard input
-    Write(Write),
+    #[command(
+        after_help = "Example:\n  echo 'path \"secret/data/app/*\" { capabilities = [\"read\"] }' | keyward policy write app -"
+    )]
+    Write {
+        /// Its name
+        name: String,
+        /// The file with its text, or `-`
+        file: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Delete a policy
     Delete(Name),
     /// Format a policy file, preserving its meaning and comments
-    Fmt(File),
+    Fmt {
+        /// The file to format in place; `-` reads standard input and writes standard output
+        file: String,
+    },
 }
 
 /// A policy.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// Its name
     name: String,
-}
-
-/// A policy and its text.
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Example:\n  echo 'path \"secret/data/app/*\" { capabilities = [\"read\"] }' | keyward policy write app -"
-)]
-pub(crate) struct Write {
-    /// Its name
-    name: String,
-    /// The file with its text, or `-`
-    file: String,
-    #[command(flatten)]
-    force: Force,
-}
-
-/// A policy in a file.
-#[derive(Args, Debug)]
-pub(crate) struct File {
-    /// The file to format in place; `-` reads standard input and writes standard output
-    file: String,
 }
 
 /// Runs a `policy` subcommand.
@@ -61,7 +53,7 @@ pub(crate) struct File {
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let path = |name: &str| format!("sys/policies/acl/{name}");
     match command {
-        Command::Fmt(File { file }) => fmt(session, file),
+        Command::Fmt { file } => fmt(session, file),
         Command::List => {
             let client = session.client()?;
             let response = client.send(Method::List, "sys/policies/acl", &[], None)?;
@@ -100,7 +92,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
             session.output.document(&json!({"policy": policy}))
         }
-        Command::Write(Write { name, file, force }) => {
+        Command::Write { name, file, force } => {
             let client = session.client()?;
             let text = read_file(file)?;
             let body = json!({"policy": text.trim()});
@@ -140,6 +132,6 @@ fn fmt(session: &mut Session, file: &str) -> Result<(), CliError> {
             .print_outcome(&format!("{file} is already formatted"), &format!("Success! Formatted policy: {file}"));
     }
 
-    std::fs::write(path, &tidy).map_err(|error| CliError::file(path, "cannot write", &error))?;
+    std::fs::write(path, &tidy).map_err(CliError::unwritable(path))?;
     session.output.print_outcome(&format!("formatted {file}"), &format!("Success! Formatted policy: {file}"))
 }

@@ -12,7 +12,7 @@ use crate::shared::pem::certificates;
 use crate::terminal::input;
 
 /// The `print` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Print the project's variables with their values, for a shell, direnv, Compose or GitHub
     Env(env::Arguments),

@@ -24,7 +24,7 @@ const INCOMPLETE: u8 = 3;
 const EXIT_CODES: &str = "Exit code: 0, or 3 if the report is incomplete; 1 or 2 for an error.";
 
 /// The reports.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 #[command(
     after_help = "Reports cover the whole cluster, and the secrets that you may list and whose metadata you may read.\nAll take -format=csv.\n\nExamples:\n  keyward report reads -by=principal -since=7d\n  keyward report unread -since=90d -format=csv secret/payments\n  keyward report exposure alice -since=2026-01-31"
 )]
@@ -92,21 +92,21 @@ pub(crate) enum Command {
 }
 
 /// The groupings of `reads`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum ReadsBy {
     Secret,
     Principal,
 }
 
 /// The groupings of `rotations`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum RotationsBy {
     Owner,
     Secret,
 }
 
 /// Arguments of most reports.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Filter {
     /// Start of the period: 12h, 30d, 2026-01-31 or 2026-01-31T08:00:00Z [default: 30d]
     #[arg(long, value_name = "TIME")]
@@ -119,7 +119,7 @@ pub(crate) struct Filter {
 }
 
 /// Arguments of all reports.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Scope {
     /// Only the first rows [default: all]
     #[arg(long, value_name = "ROWS")]

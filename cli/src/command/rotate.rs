@@ -28,7 +28,7 @@ use crate::shared::secret::{may_be_misread, pointer};
 use crate::terminal::text::trim;
 
 /// The `rotate` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Add a pending version with a given or generated value
     Start(Box<start::Start>),
@@ -63,7 +63,7 @@ pub(crate) enum Command {
 }
 
 /// A secret, or a rotation.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]

@@ -21,7 +21,7 @@ use crate::shared::variables::arguments::VariableArguments;
 use crate::terminal::input;
 
 /// The program and its secrets.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Mappings:\n  DB_PASSWORD=secret/app/db#password    one key of a secret\n  DB_*=secret/app/db                    all its keys, in capitals: DB_USER, DB_PASSWORD\n  *=secret/dev/shop?names=exact         all its keys, under their own names\n  TLS_KEY=file:secret/app/tls#key       the path of a file in memory that holds the value\n  URL:=https://${HOST}/api              a value, which may refer to other variables\n\nExamples:\n  keyward run -override PORT:=3001 -- npm start\n  keyward run -env 'DB_PASSWORD=secret/app/db#password' -- ./server\n  keyward run -env-file=prod.env -watch -- ./server\n  keyward run -use 'GIT_TOKEN=secret/ci/git#token' -- git push"
 )]

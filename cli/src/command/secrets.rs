@@ -19,53 +19,48 @@ use crate::terminal::output::{cell, text_cell};
 use crate::terminal::text::trim;
 
 /// The `secrets` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the enabled secrets engines
-    List(List),
+    List {
+        /// Also show settings
+        #[arg(long)]
+        detailed: bool,
+    },
     /// Enable a secrets engine
     Enable(Box<Enable>),
     /// Disable a secrets engine and delete all its data
-    Disable(Disable),
+    Disable {
+        /// The mount
+        path: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Move a secrets engine to another path
-    Move(Move),
+    Move {
+        /// The current mount path
+        from: String,
+        /// The new mount path
+        to: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Change a mount's settings
     #[command(after_help = "Example:\n  keyward secrets tune -default-lease-ttl=1h database")]
-    Tune(Tune),
+    Tune {
+        #[command(flatten)]
+        settings: Settings,
+        /// The mount
+        path: String,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Show or change the external store behind a mount
     Store(store::Store),
 }
 
-/// Arguments of `secrets list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Also show settings
-    #[arg(long)]
-    detailed: bool,
-}
-
-/// Arguments of `secrets disable`.
-#[derive(Args, Debug)]
-pub(crate) struct Disable {
-    /// The mount
-    path: String,
-    #[command(flatten)]
-    force: Force,
-}
-
-/// Arguments of `secrets move`.
-#[derive(Args, Debug)]
-pub(crate) struct Move {
-    /// The current mount path
-    from: String,
-    /// The new mount path
-    to: String,
-    #[command(flatten)]
-    force: Force,
-}
-
 /// Settings shared by `secrets enable` and `secrets tune`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Settings {
     /// Description of the mount
     #[arg(long, value_name = "TEXT")]
@@ -97,7 +92,7 @@ pub(crate) struct Settings {
 }
 
 /// An engine and where to mount it.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward secrets enable -path=team -version=2 kv\n  keyward secrets enable -path=legacy openbao -store=https://bao.example:8200 \\\n    -store-mount=secret -role-id=ID -secret-id=-"
 )]
@@ -116,17 +111,6 @@ pub(crate) struct Enable {
     engine: String,
 }
 
-/// A mount and its new settings.
-#[derive(Args, Debug)]
-pub(crate) struct Tune {
-    #[command(flatten)]
-    settings: Settings,
-    /// The mount
-    path: String,
-    #[command(flatten)]
-    force: Force,
-}
-
 /// Runs a `secrets` subcommand.
 ///
 /// # Errors
@@ -135,7 +119,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
     let answering = session.client()?;
     let client = answering.plain();
     match command {
-        Command::List(arguments) => list(session, &answering, &arguments),
+        Command::List { detailed } => list(session, &answering, detailed),
         Command::Enable(arguments) => {
             let path = trim(arguments.path.as_deref().unwrap_or(&arguments.engine));
             let (config, options) = arguments.settings.parts()?;
@@ -171,21 +155,28 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 &format!("Success! Enabled the {} secrets engine at: {path}/", arguments.engine),
             )
         }
-        Command::Disable(arguments) => disable(session, &client, &arguments),
-        Command::Move(Move { from, to, force }) => {
+        Command::Disable { path, force } => {
+            let path = trim(&path);
+            mount::remove(session, &client, &format!("sys/mounts/{path}"), force)?;
+            session.output.print_outcome(
+                &format!("disabled {path}/ (if it was mounted)"),
+                &format!("Success! Disabled the secrets engine (if it existed) at: {path}/"),
+            )
+        }
+        Command::Move { from, to, force } => {
             mount::relocate(session, &client, trim(&from), trim(&to), force)?;
             warn_of_name(session, trim(&to));
             Ok(())
         }
         Command::Store(arguments) => store::run(session, &arguments),
-        Command::Tune(arguments) => {
-            let path = trim(&arguments.path);
-            let (mut body, options) = arguments.settings.parts()?;
-            body["description"] = json!(arguments.settings.description);
+        Command::Tune { settings, path, force } => {
+            let path = trim(&path);
+            let (mut body, options) = settings.parts()?;
+            body["description"] = json!(settings.description);
             body["options"] = options.into();
             let body = given(body);
             let tune = |client: &Client| client.post(&format!("sys/mounts/{path}/tune"), &body);
-            let response = arguments.force.send_guarded(&session.output, &client, tune)?;
+            let response = force.send_guarded(&session.output, &client, tune)?;
             session.output.warnings(&response.body);
             check_regions(session, &client, path, &body)?;
             session
@@ -222,17 +213,7 @@ fn warn_of_name(session: &mut Session, path: &str) {
     }
 }
 
-/// Disables a mount, which deletes its secrets permanently.
-fn disable(session: &mut Session, client: &Client, arguments: &Disable) -> Result<(), CliError> {
-    let path = trim(&arguments.path);
-    mount::remove(session, client, &format!("sys/mounts/{path}"), arguments.force)?;
-    session.output.print_outcome(
-        &format!("disabled {path}/ (if it was mounted)"),
-        &format!("Success! Disabled the secrets engine (if it existed) at: {path}/"),
-    )
-}
-
-fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), CliError> {
+fn list(session: &mut Session, client: &Client, detailed: bool) -> Result<(), CliError> {
     let body = client.get_body("sys/mounts", &[])?;
     if session.output.wrapped(&body)? {
         return Ok(());
@@ -247,37 +228,30 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
     }
 
     let has_regions = entries.iter().any(|(_, entry)| !entry.regions.is_empty());
-    let rows: Vec<_> = entries
-        .into_iter()
-        .map(|(path, entry)| {
-            let mut row = vec![path, kind(&entry), text_cell(entry.accessor.as_deref())];
-            if arguments.detailed {
-                row.extend([entry.config.default_lease_ttl, entry.config.max_lease_ttl].map(mount::ttl_cell));
-                row.push(cell(&json!(entry.options)));
-                row.push(text_cell(entry.uuid.as_deref()));
-            }
+    let rows = entries.into_iter().map(|(path, entry)| {
+        let mut row = vec![path, kind(&entry), text_cell(entry.accessor.as_deref())];
+        if detailed {
+            row.extend([entry.config.default_lease_ttl, entry.config.max_lease_ttl].map(mount::ttl_cell));
+            row.push(cell(&json!(entry.options)));
+            row.push(text_cell(entry.uuid.as_deref()));
+        }
 
-            if has_regions {
-                row.push(if entry.regions.is_empty() {
-                    "all".into()
-                } else {
-                    text_cell(Some(&entry.regions.join(",")))
-                });
-            }
+        if has_regions {
+            row.push(if entry.regions.is_empty() { "all".into() } else { text_cell(Some(&entry.regions.join(","))) });
+        }
 
-            row.push(text_cell(entry.description.as_deref()));
-            row
-        })
-        .collect();
+        row.push(text_cell(entry.description.as_deref()));
+        row
+    });
 
     let mut headers = vec!["Path", "Type", "Accessor"];
-    if arguments.detailed {
+    if detailed {
         headers.extend(["Default TTL", "Max TTL", "Options", "UUID"]);
     }
 
     headers.extend(has_regions.then_some("Regions"));
     headers.push("Description");
-    session.output.rows(mounts, &headers, &rows)
+    session.output.rows(mounts, &headers, rows)
 }
 
 /// The type of a mount, with the provider of its external store if it has one.

@@ -36,7 +36,7 @@ use crate::shared::{systemd, user};
 use crate::terminal::input;
 
 /// Start a server. By default it stores data in ./keyward-data, uses TLS and unseals with a key file
-#[derive(Debug, clap::Args)]
+#[derive(clap::Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Option<Action>,
@@ -98,7 +98,7 @@ pub(crate) struct Arguments {
     dev_no_store_token: bool,
 }
 
-#[derive(Debug, clap::Subcommand)]
+#[derive(clap::Subcommand)]
 enum Action {
     /// Validate a configuration file and the certificate and keys that it names
     CheckConfig {
@@ -369,18 +369,12 @@ fn build_config(arguments: Arguments) -> Result<Config, CliError> {
     };
     config.data = arguments.data.unwrap_or(config.data);
 
-    if let Some(address) = arguments.listen {
-        config.listen.address = address;
-    }
+    config.listen.address = arguments.listen.unwrap_or(config.listen.address);
     if arguments.plain {
         config.listen.tls = Tls::Plain;
     }
-    if arguments.name.is_some() {
-        config.cluster.node_name = arguments.name;
-    }
-    if arguments.node_listen.is_some() {
-        config.cluster.listen = arguments.node_listen;
-    }
+    config.cluster.node_name = arguments.name.or(config.cluster.node_name);
+    config.cluster.listen = arguments.node_listen.or(config.cluster.listen);
 
     config.cluster.advertise = arguments.advertise.or(config.cluster.advertise);
     config.cluster.api_address = arguments.api_address.or(config.cluster.api_address);

@@ -1,8 +1,8 @@
 //! `setup`: writes a project's `keyward.env`, which `run` finds from any folder of the project.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use clap::Args;
 use keyward_agent::run::{ENVIRONMENT_MARK, Project, is_variable};
@@ -20,7 +20,7 @@ use crate::terminal::text::trim;
 const HEADING: &str = "# The variables of `keyward run`. Commit this file: it names secrets and holds no values.\n";
 
 /// Arguments of `setup`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Example:\n  keyward set -secret=secret/dev/shop @.env\n  keyward setup 'secret/{env}/shop'\n  \
                         keyward run -- npm start\n  keyward run -environment=staging -- npm start"
@@ -142,7 +142,7 @@ fn write(
 ) -> Result<&'static str, CliError> {
     let path = Path::new(PROJECT_FILE);
     let text = format!("{HEADING}{settings}{mappings}");
-    let unwritable = |error: io::Error| CliError::file(path, "cannot write", &error);
+    let unwritable = CliError::unwritable(path);
     let old = files::read_text(path).unwrap_or_default();
     if path.symlink_metadata().is_ok() && old != text {
         if !arguments.overwrite {

@@ -20,6 +20,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::responses::strings;
 use crate::terminal::text::trim;
 
 /// A host checks a certificate only at the login.
@@ -29,7 +30,7 @@ const USUAL_EXTENSIONS: &[&str] =
     &["permit-pty", "permit-agent-forwarding", "permit-port-forwarding", "permit-user-rc", "permit-X11-forwarding"];
 
 /// Arguments of `ssh`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Flags of keyward come first. The exit code is that of ssh.\n\nExamples:\n  keyward ssh deploy@web1\n  keyward ssh -role=admin -p 2222 root@web1 uptime"
 )]
@@ -209,8 +210,7 @@ fn account(program: &str, rest: &[String]) -> Result<String, CliError> {
 
 /// Finds the role among those that the caller may list, or that the caller's policies or rules name.
 fn only_role(client: &Client, mount: &str) -> Result<String, CliError> {
-    let data =
-        |path: &str| Ok::<_, CliError>(client.get(path, &[])?.map_or(Value::Null, |mut it| it.body["data"].take()));
+    let data = |path: &str| client.get_body(path, &[]).map(|body| body["data"].clone());
     let may = |capability: &str, path: &str| {
         let held = client.post("sys/capabilities-self", &json!({ "paths": [path] }))?.body["data"][path].take();
         Ok::<_, CliError>(held.as_array().into_iter().flatten().any(|it| it == capability || it == "root"))
@@ -220,12 +220,12 @@ fn only_role(client: &Client, mount: &str) -> Result<String, CliError> {
     let route = format!("{mount}/sign/");
     let names: BTreeSet<String> = if may("list", &folder)? {
         let listed = client.get_body(&folder, &[("list", "true")])?;
-        listed["data"]["keys"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+        strings(&listed["data"]["keys"]).map(str::to_owned).collect()
     } else {
         let policies = data("sys/internal/ui/resultant-acl").unwrap_or_default();
         let paths = policies["exact_paths"].as_object().into_iter().flatten();
         let lookup = data(&format!("{MOUNT_LOOKUP}{mount}")).unwrap_or_default();
-        let of_rules = lookup["roles"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let of_rules = strings(&lookup["roles"]);
         paths.filter_map(|(path, _)| path.strip_prefix(&route)).chain(of_rules).map(str::to_owned).collect()
     };
 

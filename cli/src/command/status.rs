@@ -11,15 +11,11 @@ use crate::error::CliError;
 use crate::shared::nodes;
 use crate::shared::seal_status::{self, PAUSED, show};
 
-/// No arguments of its own.
-#[derive(clap::Args, Debug)]
-pub(crate) struct Arguments {}
-
 /// Shows the seal status, and the leader if the server is unsealed.
 ///
 /// # Errors
 /// The request fails (exit code 1, unlike other commands), or the server is sealed (exit code 2, after the table).
-pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> {
+pub(crate) fn run(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let status = match client.get("sys/seal-status", &[]) {
         Ok(Some(response)) if response.body["sealed"].is_boolean() => response.body,
@@ -53,7 +49,7 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
 
 /// Merges the leader, members and backup status into one document. Best effort: the seal status is useful without them.
 fn leader(session: &mut Session, client: &Client) -> Value {
-    let mut leader = client.get("sys/leader", &[]).ok().flatten().map_or(Value::Null, |response| response.body);
+    let mut leader = client.get_body("sys/leader", &[]).unwrap_or_default();
 
     // These need permissions; a denial must not hide the rest.
     if client.target().token.is_some()

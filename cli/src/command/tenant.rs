@@ -23,7 +23,7 @@ const INVITATION_FIELDS: [&str; 7] =
     ["name", "id", "status", "created_time", "wrapping_token", "wrapping_accessor", "wrapping_token_ttl"];
 
 /// The `tenant` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Create a tenant, and show the wrapped token of its first administrator
     #[command(
@@ -49,7 +49,7 @@ pub(crate) enum Command {
 }
 
 /// A tenant.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// The tenant's name, which is also its namespace
     #[arg(value_parser = name)]
@@ -57,7 +57,7 @@ pub(crate) struct Name {
 }
 
 /// Arguments of `tenant create` and `tenant tune`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Configure {
     #[command(flatten)]
     name: Name,
@@ -141,8 +141,8 @@ fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
         };
         [&tenant.name, &tenant.status, &tenant.id, &attention].map(|text| printable(text)).to_vec()
     };
-    let rows: Vec<_> = tenants.iter().map(row).collect();
-    session.output.rows(&tenants.iter().map(entry).collect(), &["Tenant", "Status", "Id", "Attention"], &rows)
+    let rows = tenants.iter().map(row);
+    session.output.rows(&tenants.iter().map(entry).collect(), &["Tenant", "Status", "Id", "Attention"], rows)
 }
 
 fn show(session: &mut Session, described: &Described, more: Vec<(&str, String)>) -> Result<(), CliError> {

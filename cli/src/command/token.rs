@@ -14,12 +14,13 @@ use crate::error::CliError;
 use crate::session::dpop_key;
 use crate::shared::body::given;
 use crate::shared::confirm::Force;
+use crate::shared::responses::strings;
 use crate::terminal::input;
 use crate::terminal::output::Format;
 use crate::terminal::text::trim;
 
 /// The `token` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Create a token
     Create(Box<Create>),
@@ -33,7 +34,15 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  keyward token revoke -self\n  keyward token revoke ACCESSOR")]
     Revoke(Revoke),
     /// Show the capabilities of a token on a path
-    Capabilities(Capabilities),
+    #[command(
+        override_usage = "keyward token capabilities [OPTIONS] [TOKEN] <PATH>",
+        after_help = "TOKEN defaults to your own; `-` reads it from standard input.\n\nExample:\n  keyward token capabilities secret/data/app/db"
+    )]
+    Capabilities {
+        /// One list, because an optional first argument could not be followed by a flag
+        #[arg(required = true, num_args = 1..=2, value_name = "PATH", hide = true)]
+        words: Vec<String>,
+    },
     /// Show the thumbprint of a key that tokens can be bound to, and create its file if there is none
     #[command(
         after_help = "Example:\n  keyward token create -policy=app -bind-key=$(keyward token key app.key)\n  keyward kv get -dpop-key=app.key secret/app"
@@ -45,7 +54,7 @@ pub(crate) enum Command {
 }
 
 /// Arguments of `token create`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward token create -policy=app -ttl=1h -field=token")]
 pub(crate) struct Create {
     /// A policy for the token, which then has none of your other access; may be repeated [default: your access]
@@ -101,7 +110,7 @@ pub(crate) struct Create {
 }
 
 /// A token, by itself or by its accessor.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct TokenRef {
     /// The token, or `-` for standard input [default: your token]
     token: Option<String>,
@@ -111,7 +120,7 @@ pub(crate) struct TokenRef {
 }
 
 /// Arguments of `token renew`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Renew {
     #[command(flatten)]
     which: TokenRef,
@@ -121,7 +130,7 @@ pub(crate) struct Renew {
 }
 
 /// Arguments of `token revoke`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Revoke {
     /// The token or its accessor, or `-` for standard input
     #[arg(required_unless_present = "self_")]
@@ -139,21 +148,9 @@ pub(crate) struct Revoke {
     force: Force,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Mode {
     Orphan,
-}
-
-/// Arguments of `token capabilities`.
-#[derive(Args, Debug)]
-#[command(
-    override_usage = "keyward token capabilities [OPTIONS] [TOKEN] <PATH>",
-    after_help = "TOKEN defaults to your own; `-` reads it from standard input.\n\nExample:\n  keyward token capabilities secret/data/app/db"
-)]
-pub(crate) struct Capabilities {
-    /// One list, because an optional first argument could not be followed by a flag
-    #[arg(required = true, num_args = 1..=2, value_name = "PATH", hide = true)]
-    words: Vec<String>,
 }
 
 /// Runs a `token` subcommand.
@@ -166,7 +163,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Lookup(which) => lookup(session, &which),
         Command::Renew(arguments) => renew(session, &arguments),
         Command::Revoke(arguments) => revoke(session, &arguments),
-        Command::Capabilities(arguments) => capabilities(session, &arguments),
+        Command::Capabilities { words } => capabilities(session, &words),
         Command::Key { file } => {
             if dpop_key::create(&file)? {
                 session.output.hint(&format!("made a new key in {}", file.display()));
@@ -235,10 +232,8 @@ fn renew(session: &mut Session, arguments: &Renew) -> Result<(), CliError> {
     let name = which.name()?;
     let suffix = if name.is_none() { "-self" } else { which.suffix() };
     let mut body = name.unwrap_or_else(|| json!({}));
-    if let Some(increment) = &arguments.increment {
-        body["increment"] = increment.as_str().into();
-    }
-    let response = session.client()?.put(&format!("auth/token/renew{suffix}"), &body)?;
+    body["increment"] = json!(arguments.increment);
+    let response = session.client()?.put(&format!("auth/token/renew{suffix}"), &given(body))?;
     print_token(session, &response.body)
 }
 
@@ -309,7 +304,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
 }
 
 fn was_found(response: &Response) -> bool {
-    let mut warnings = response.body["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut warnings = strings(&response.body["warnings"]);
     !warnings.any(|warning| warning.starts_with(texts::NO_TOKEN_FOUND))
 }
 
@@ -317,14 +312,11 @@ fn given_token(word: &str) -> Result<String, CliError> {
     Ok(if word == "-" { input::secret("token")?.to_string() } else { word.to_owned() })
 }
 
-fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), CliError> {
+fn capabilities(session: &mut Session, words: &[String]) -> Result<(), CliError> {
     let client = session.client()?;
-    let (endpoint, mut body, path) = match arguments.words.as_slice() {
+    let (endpoint, mut body, path) = match words {
         [path] => ("sys/capabilities-self", json!({}), path),
-        [token, path] => {
-            let which = TokenRef { token: Some(token.clone()), accessor: false };
-            ("sys/capabilities", which.name()?.unwrap_or_else(|| json!({})), path)
-        }
+        [token, path] => ("sys/capabilities", json!({"token": given_token(token)?}), path),
         _ => return Err(CliError::Usage("give a path, or a token and a path".into())),
     };
     let path = trim(path);
@@ -345,7 +337,7 @@ fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), C
         return session.output.document(&capabilities);
     }
 
-    let mut words: Vec<_> = capabilities.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let mut words: Vec<_> = strings(&capabilities).collect();
     words.sort_unstable();
     session.output.text(&format!("{}\n", words.join(", ")))
 }

@@ -18,7 +18,7 @@ use super::Session;
 use crate::error::CliError;
 
 /// The `transit` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Encrypt a file or standard input
     Encrypt(cipher::Encrypt),

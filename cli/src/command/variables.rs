@@ -21,7 +21,7 @@ use crate::shared::confirm::Force;
 use crate::shared::kv::is_name;
 
 /// The flags of a command that changes variables.
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy)]
 struct Writing {
     /// Say what would change, and change nothing
     #[arg(long)]
@@ -31,7 +31,7 @@ struct Writing {
 }
 
 /// What happens to a variable that has a different value already.
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy)]
 struct Conflicts {
     /// Replace the values that differ
     #[arg(long, conflicts_with = "keep")]

@@ -20,7 +20,7 @@ use crate::terminal::output::Format;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Arguments of `watch`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "A token receives events for the secrets that it may read; no extra policy is needed. The command runs until it is\nstopped, across server restarts and leader changes. A machine logs in again when its token ends.\nWith -format=json each change is one line.\n\nExamples:\n  keyward watch secret/prod/\n  keyward watch -types=version_created,secret_deleted\n  keyward watch -format=json secret/app/db | while read -r change; do systemctl reload app; done"
 )]

@@ -10,13 +10,13 @@ use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use crate::command::{
     agent, alias, audit, auth, authz, completion, database, doctor, egress, exec, generic, grant, kv, lease, login,
-    mfa, migrate, operator, path_help, policy, print, report, rotate, run, secrets, server, status, token, watch,
+    mfa, migrate, operator, policy, print, report, rotate, run, secrets, server, token, watch,
 };
 use crate::session::global::Global;
 use crate::session::names::Names;
 
 /// A secrets server with the API of Vault and OpenBao, and its command line.
-#[derive(Parser, Debug)]
+#[derive(Parser)]
 #[command(name = "keyward", version, disable_version_flag = true, disable_help_subcommand = true, max_term_width = 110)]
 // Scripts pass `-yes` by habit. Only a command that shows a plan reads it, and declares it again.
 #[command(arg = clap::Arg::new("yes").long("yes").short('y').global(true).hide(true).action(clap::ArgAction::SetTrue))]
@@ -34,7 +34,7 @@ pub(crate) struct Cli {
 }
 
 /// The subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Start a server
     #[command(after_help = "Examples:\n  keyward server --dev --dev-root-token-id=root\n  \
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     VaultServer(server::vault::Arguments),
     /// Show whether the server is initialised and unsealed (exit code 2 when sealed)
     #[command(after_help = "Example:\n  keyward status -address=https://keyward.example:8200")]
-    Status(status::Arguments),
+    Status,
     /// Diagnose this machine, the server and its cluster, and suggest fixes
     Doctor(doctor::Arguments),
     /// Accept an invitation or log in, and store the token for later commands
@@ -202,7 +202,10 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Print(print::Command),
     /// Show the server's help for an API path
-    PathHelp(path_help::Arguments),
+    PathHelp {
+        /// The path below /v1/
+        path: String,
+    },
     /// Generate a shell completion script
     Completion(completion::Arguments),
     /// Show the version and the supported data formats

@@ -73,7 +73,7 @@ fn printed(command: &Command) -> Printed {
         | Command::Mfa(mfa::Command::Verify(_))
         | Command::Grant(grant::Command::Create(_) | grant::Command::Renew(_))
         | Command::Access(access::Command::Grant(_))
-        | Command::Incident(incident::Command::Lift(_))
+        | Command::Incident(incident::Command::Lift { .. })
         | Command::Tenant(tenant::Command::Create(_))
         | Command::Pki(pki::Command::Issue(_))
         | Command::Migrate(migrate::Command::Open(_))

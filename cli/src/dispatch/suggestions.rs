@@ -72,12 +72,13 @@ mod tests {
             ("proxy", "`vault` has `proxy`, Keyward does not"),
         ] {
             let arguments: Vec<_> = std::iter::once("keyward").chain(line.split(' ')).map(str::to_owned).collect();
-            let mut error = parse(Cli::command(), &normalise(&Cli::command(), arguments.clone())).unwrap_err();
+            let mut error =
+                parse(Cli::command(), &normalise(&Cli::command(), arguments.clone())).map(drop).unwrap_err();
             explain(&mut error, &root, &arguments);
             assert!(error.to_string().contains(expected), "{line}: {error}");
         }
         let arguments = ["keyward", "kv", "frobnicate"].map(str::to_owned);
-        let mut error = parse(Cli::command(), &arguments).unwrap_err();
+        let mut error = parse(Cli::command(), &arguments).map(drop).unwrap_err();
         explain(&mut error, &root, &arguments);
         assert!(!error.to_string().contains("did you mean"), "{error}");
     }

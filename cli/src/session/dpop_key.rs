@@ -22,5 +22,5 @@ pub(crate) fn create(path: &Path) -> Result<bool, CliError> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(false),
         opened => opened.and_then(|mut file| file.write_all(pem.expose().as_bytes()).and_then(|()| file.sync_all())),
     };
-    written.map(|()| true).map_err(|error| CliError::file(path, "cannot write", &error))
+    written.map(|()| true).map_err(CliError::unwritable(path))
 }

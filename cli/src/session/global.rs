@@ -6,7 +6,7 @@ use super::names::Names;
 use crate::terminal::output::FormatName;
 
 /// Flags that every command takes.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 #[command(next_help_heading = "Connection and output")]
 pub(crate) struct Global {
     /// The server's address [env: KEYWARD_ADDR] [default: the project's, the last login's, or the local one]

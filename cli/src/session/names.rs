@@ -114,8 +114,6 @@ impl Names {
         let mount = values("mount").first().map(|mount| format!("{}/", trim(mount))).unwrap_or_default();
 
         let mut names = Self {
-            objects: Vec::new(),
-            mistakes: Vec::new(),
             versions: [values("version"), values("versions")].concat(),
             keys: [values("key"), values("remove_data")].concat(),
             needs_values: command == "kv undelete",
@@ -127,7 +125,7 @@ impl Names {
             is_checked_first: ALWAYS.iter().any(|row| applies(&row)) || !values("remove_data").is_empty(),
             must_exist: matches!(command, "policy delete" | "secrets disable" | "auth disable")
                 || (command == "lease revoke" && values("prefix") != ["true"]),
-            is_absent: false,
+            ..Self::default()
         };
         for &(_, id, kind) in ALWAYS.iter().chain(AFTER_FAILURE).filter(applies) {
             let kind = match kind {

@@ -12,13 +12,8 @@ use crate::error::CliError;
 /// # Errors
 /// It cannot be read, or is wrong.
 pub(crate) fn configuration(file: Option<&Path>, data: Option<PathBuf>) -> Result<Config, CliError> {
-    let mut config = match file {
-        Some(path) => read_config(path)?,
-        None => Config::default(),
-    };
-    if let Some(data) = data {
-        config.data = data;
-    }
+    let mut config = file.map(read_config).transpose()?.unwrap_or_default();
+    config.data = data.unwrap_or(config.data);
     Ok(config)
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn confirm(text: &str, flag: Flag) -> Result<(), CliError> {
 }
 
 /// The flag `-force` of a command that may be refused for its harm.
-#[derive(clap::Args, Clone, Copy, Debug, Default)]
+#[derive(clap::Args, Clone, Copy, Default)]
 pub(crate) struct Force {
     /// Do it in spite of the harm that a refusal has named
     #[arg(long)]

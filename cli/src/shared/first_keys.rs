@@ -17,7 +17,7 @@ use crate::terminal::input;
 use crate::terminal::output::Format;
 
 /// Arguments of `operator init`.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct Init {
     /// Number of key shares, for a Shamir seal [default: 5]
     #[arg(long, short = 'n', value_name = "NUMBER")]

@@ -33,6 +33,11 @@ pub(crate) fn channel_name(text: &str) -> Result<String, String> {
     name.map(str::to_owned).ok_or_else(|| "a name has only a-z, 0-9, - and _".to_owned())
 }
 
+/// `text`, if it is an id that begins with `prefix`.
+pub(crate) fn id_with(prefix: &str, text: &str) -> Option<String> {
+    text.strip_prefix(prefix)?.bytes().all(|byte| byte.is_ascii_alphanumeric()).then(|| text.to_owned())
+}
+
 /// Normalises a mount path below `auth/`: `userpass/` and `auth/userpass/` become `userpass`.
 ///
 /// # Errors

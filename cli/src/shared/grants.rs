@@ -7,37 +7,36 @@ pub(crate) mod handles;
 pub(crate) mod store;
 pub(crate) mod value;
 
-use std::sync::Arc;
-
 use clap::Args;
 use keyward_api::Hidden;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_policy::Destination;
-use keyward_sdk::{Client, DpopSigner};
+use keyward_sdk::Client;
 
 use super::secret;
 use crate::error::CliError;
 use crate::session::Session;
 
 /// The `-purpose` flag.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Purpose {
     /// Why the secret is needed; rules may require it, and the audit log records it
     #[arg(long, value_name = "WORD")]
     pub(crate) purpose: Option<String>,
 }
 
-/// The handle of the newest stored grant for using `uri` at the destination `to`, and the key that it is bound to.
+/// The handle of the newest stored grant for using `uri` at the destination `to`. `client` gets the key that it is
+/// bound to.
 ///
 /// # Errors
 /// There is none, or the stored grants cannot be read.
 pub(crate) fn stored_for_use(
     session: &Session,
-    client: &Client,
+    client: &mut Client,
     uri: &str,
     purpose: Option<&str>,
     to: Option<&Destination>,
-) -> Result<(Hidden, Option<Arc<DpopSigner>>), CliError> {
+) -> Result<Hidden, CliError> {
     let grant = store::newest(store::GrantStore::of(&session.env)?.read()?, now(), |grant| {
         (grant.address.as_str(), grant.action.as_str(), grant.uri.as_str())
             == (store::issuer(client).as_str(), destination::USE, uri)
@@ -50,8 +49,10 @@ pub(crate) fn stored_for_use(
         let hint = format!("request one: `keyward grant create {name} -destination=URL`");
         CliError::Absent(format!("no grant for using `{name}` is stored; nothing was sent"), Some(hint))
     })?;
-    let signer = grant.sender()?;
-    Ok((grant.handle, signer))
+    if let Some(signer) = grant.sender()? {
+        *client = client.with_dpop(Some(signer));
+    }
+    Ok(grant.handle)
 }
 
 /// The time by this machine's clock.

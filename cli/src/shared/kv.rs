@@ -19,7 +19,7 @@ use crate::error::CliError;
 use crate::session::Session;
 
 /// A secret's name, with an optional separate mount.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct Name {
     /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]

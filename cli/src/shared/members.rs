@@ -18,7 +18,7 @@ use crate::shared::responses::all_pages;
 pub(crate) const PATH: &str = "sys/people";
 
 /// Arguments of `people change` and `machine change`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[group(skip)]
 pub(crate) struct Change {
     /// The name, as `list` shows it
@@ -38,7 +38,7 @@ pub(crate) struct Change {
 }
 
 /// Arguments of `people rename` and `machine rename`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rename {
     /// The name, as `list` shows it
     old: String,
@@ -47,7 +47,7 @@ pub(crate) struct Rename {
 }
 
 /// Arguments of `people remove` and `machine remove`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Remove {
     /// The name, as `list` shows it
     pub(crate) name: String,
@@ -62,8 +62,7 @@ pub(crate) fn list(session: &mut Session, path: &str) -> Result<(), CliError> {
     let row = |it: &Member| {
         vec![printable(it.label.as_ref().unwrap_or(&it.name)), joined(&it.groups), joined(&it.logins), status(it)]
     };
-    let rows: Vec<_> = members.iter().map(row).collect();
-    session.output.rows(&json!(members), &["Name", "Groups", "Login", "Status"], &rows)
+    session.output.rows(&json!(members), &["Name", "Groups", "Login", "Status"], members.iter().map(row))
 }
 
 pub(crate) fn change(session: &mut Session, path: &str, given: &Change) -> Result<(), CliError> {
@@ -144,8 +143,7 @@ fn check_field_flag(session: &mut Session, fields: &[&str]) -> Result<(), CliErr
     for field in fields {
         sample[*field] = Value::Null;
     }
-    session.output.check_field(&sample)?;
-    Ok(())
+    session.output.check_field(&sample)
 }
 
 /// Warns if the person will probably not reach the address in their link or login command.
@@ -183,8 +181,7 @@ fn print_member(session: &mut Session, result: &MemberResult, link: Option<&Hidd
         document["manifest"] = json!(manifest);
     }
 
-    session.output.print_details(&document, &facts)?;
-    Ok(())
+    session.output.print_details(&document, &facts)
 }
 
 /// The address under which other people reach the server. If the server cannot be asked, the caller's own counts.

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use keyward_api::mounts::Remount;
+use keyward_api::mounts::{MOUNT_LOOKUP, Remount};
 use keyward_api::texts;
 use keyward_sdk::time::pause;
-use keyward_sdk::{Client, Error};
-use serde_json::json;
+use keyward_sdk::{Client, Error, Refusal};
+use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::confirm::Force;
+use crate::shared::responses::strings;
 use crate::terminal::output::duration;
 
 /// The number of status polls for a move, and their interval: 30 seconds in total.
@@ -44,9 +45,7 @@ pub(crate) fn relocate(
     let reply = force.send_guarded(&session.output, client, |client| client.post("sys/remount", &body))?;
 
     // The notice that the move is queued is needless, since this waits for it.
-    let all = reply.body["warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
-    let warnings: Vec<&str> = all.filter(|text| !text.starts_with(texts::MOVE_QUEUED)).collect();
-    session.output.warnings(&json!({ "warnings": warnings }));
+    session.output.warn(strings(&reply.body["warnings"]).filter(|text| !text.starts_with(texts::MOVE_QUEUED)));
 
     let id = reply.parse_data::<Remount>()?.migration_id;
     let status = format!("sys/remount/status/{id}");
@@ -80,4 +79,13 @@ pub(crate) fn relocate(
 /// Formats a TTL of a mount; 0 is the system default.
 pub(crate) fn ttl_cell(seconds: u64) -> String {
     if seconds == 0 { "system".to_owned() } else { duration(seconds) }
+}
+
+/// Describes the mount of `path`. `None` if there is none, or if the token may not see it.
+pub(crate) fn look_up(client: &Client, path: &str) -> Result<Option<Value>, Error> {
+    match client.plain().get(&format!("{MOUNT_LOOKUP}{path}"), &[]) {
+        Err(error) if error.is_invalid_token() => Err(error),
+        Err(Error::Refused(Refusal { status: 400 | 403 | 404, .. })) => Ok(None),
+        found => Ok(found?.map(|response| response.body["data"].clone())),
+    }
 }

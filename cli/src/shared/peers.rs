@@ -1,11 +1,11 @@
 //! Reaches the other nodes of a cluster, and reads a node's clock.
 
-use keyward_api::status::Health;
 use keyward_model::{Clock as _, SystemClock};
 use keyward_sdk::{Client, Error, Fault, Setting, is_loopback};
 use reqwest::Url;
 
 use crate::session::env::probe;
+use crate::shared::responses;
 
 /// The default request timeout; longer than a node waits for a leader.
 pub(crate) const TIMEOUT: &str = "5s";
@@ -13,8 +13,7 @@ pub(crate) const TIMEOUT: &str = "5s";
 /// How far the node's time lies outside the interval of the request, so that latency is not mistaken for skew.
 pub(crate) fn clock(client: &Client) -> Option<i64> {
     let before = SystemClock.now().seconds();
-    let query = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let theirs = client.get("sys/health", &query).ok()??.parse::<Health>().ok()?.server_time_utc?;
+    let theirs = responses::health(client).ok()?.server_time_utc?;
     Some(theirs.saturating_sub(theirs.clamp(before, SystemClock.now().seconds().max(before))))
 }
 

@@ -1,21 +1,15 @@
 //! Certificates in PEM.
 
-use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_sdk::{Error, Refusal};
-
 use crate::error::CliError;
 use crate::session::Session;
+use crate::shared::mount;
 
 /// Whether a path belongs to a login method, or to a PKI engine that the caller sees.
 pub(crate) fn expects_pem(session: &Session, path: &str) -> Result<bool, CliError> {
     if path.starts_with("auth/") {
         return Ok(true);
     }
-    match session.client()?.plain().get(&format!("{MOUNT_LOOKUP}{path}"), &[]) {
-        Err(error) if error.is_invalid_token() => Err(error.into()),
-        Err(Error::Refused(Refusal { status: 400 | 403 | 404, .. })) => Ok(false),
-        found => Ok(found?.is_some_and(|response| response.body["data"]["type"] == "pki")),
-    }
+    Ok(mount::look_up(&session.client()?, path)?.is_some_and(|found| found["type"] == "pki"))
 }
 
 /// Only the certificates of a PEM file, which may hold a private key, too.

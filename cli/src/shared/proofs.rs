@@ -1,7 +1,6 @@
-//! Fetches, checks and saves proofs of audit records.
+//! Fetches and checks proofs of audit records.
 
 use std::fs::DirBuilder;
-use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -13,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::session::Session;
-use crate::terminal::file;
+use crate::shared::body::given;
 
 /// The endpoint that proves records.
 pub(crate) const PROOFS: &str = "sys/audit-proofs";
@@ -23,10 +22,8 @@ pub(crate) const PROOFS: &str = "sys/audit-proofs";
 /// # Errors
 /// The request fails.
 pub(crate) fn fetch(session: &Session, path: &str, mut body: Value, stream: Option<&str>) -> Result<Proofs, CliError> {
-    if let Some(stream) = stream {
-        body["stream"] = json!(stream);
-    }
-    let response = session.client()?.plain().post(path, &body)?;
+    body["stream"] = json!(stream);
+    let response = session.client()?.plain().post(path, &given(body))?;
     response.data().ok_or_else(|| CliError::Unexpected("the response has no proofs".into()))
 }
 
@@ -53,16 +50,6 @@ pub(crate) fn record_id(text: &str) -> Result<String, &'static str> {
     let text = pasted(text);
     let ulid = text.strip_prefix("ae_").and_then(Ulid::parse);
     ulid.map(|_| text.to_owned()).ok_or("the id of a record is `ae_` and 26 capital letters or digits")
-}
-
-/// Writes a file that only its owner can read.
-///
-/// # Errors
-/// It cannot be written.
-pub(crate) fn save(path: &Path, text: &str) -> Result<(), CliError> {
-    file::replace(path, |mut out| {
-        out.write_all(text.as_bytes()).map_err(|error| CliError::file(path, "cannot write", &error))
-    })
 }
 
 /// Creates a directory that only its owner can read, unless it exists.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::iter::once;
 
-use keyward_api::status::SealStatus;
+use keyward_api::status::{Health, SealStatus};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Method, Response};
 use serde::de::DeserializeOwned;
@@ -32,8 +32,27 @@ pub(crate) fn split_data<T: DeserializeOwned>(mut response: Response) -> Result<
     Ok((keyward_api::parse(&data)?, data))
 }
 
+/// Decodes the whole response at `path`; the default if the path does not exist.
+pub(crate) fn read_or_default<T: DeserializeOwned + Default>(
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Result<T, Error> {
+    client.get(path, query)?.map_or_else(|| Ok(T::default()), |response| response.parse())
+}
+
 pub(crate) fn seal_status(client: &Client) -> Result<SealStatus, Error> {
-    Ok(client.get("sys/seal-status", &[])?.map(|response| response.parse()).transpose()?.unwrap_or_default())
+    read_or_default(client, "sys/seal-status", &[])
+}
+
+/// The health of a node in any state.
+pub(crate) fn health(client: &Client) -> Result<Health, Error> {
+    read_or_default(client, "sys/health", &[("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")])
+}
+
+/// The strings of a JSON list.
+pub(crate) fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// The items of all pages of a list. `read` gets `query` and the cursor, and returns the items and the next cursor.
@@ -56,13 +75,6 @@ pub(crate) fn all_pages<T>(
 }
 
 /// Lists `path` and writes the keys; for programs, as an array.
-///
-/// # Errors
-/// The request fails, or the path does not exist.
-pub(crate) fn keys(session: &mut Session, client: &Client, path: &str) -> Result<(), CliError> {
-    print_list(session, client, path, false)
-}
-
 pub(crate) fn print_list(
     session: &mut Session,
     client: &Client,
@@ -88,8 +100,7 @@ pub(crate) fn print_list(
         return print_key_info(session, &body, keys);
     }
 
-    let rows: Vec<_> = keys.iter().map(|key| vec![cell(key)]).collect();
-    session.output.rows(&body["data"]["keys"], &["Keys"], &rows)
+    session.output.rows(&body["data"]["keys"], &["Keys"], keys.iter().map(|key| vec![cell(key)]))
 }
 
 /// Prints a column for each field in `key_info`; for programs, the whole response.

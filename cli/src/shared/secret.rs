@@ -21,7 +21,7 @@ const OWN_AWS: &str = "keyward+aws";
 pub(crate) const ISSUE_LEASE: &str = "issue_lease";
 
 /// Parts of a secret's name that are given as flags.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct Parts {
     /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
@@ -160,10 +160,7 @@ pub(crate) fn may_be_misread(error: &CliError) -> bool {
 /// The name is in a mount that no URI can name, and the token may know of that mount.
 pub(crate) fn with_mount_scheme(client: &Client, uri: String) -> Result<String, CliError> {
     let Some(rest) = uri.strip_prefix(OWN) else { return Ok(uri) };
-    let look_up = |path: &str| {
-        let response = client.plain().get(&format!("{MOUNT_LOOKUP}{path}"), &[]);
-        response.and_then(|response| response.map(|response| response.parse_data::<MountInfo>()).transpose())
-    };
+    let look_up = |path: &str| client.plain().get_data::<MountInfo>(&format!("{MOUNT_LOOKUP}{path}"), &[]);
 
     // Errors are ignored: the actual request reports a missing permission or mount.
     match look_up(rest.split('/').next().unwrap_or_default()) {

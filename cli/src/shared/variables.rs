@@ -21,7 +21,7 @@ use crate::session::{Purpose, Session};
 use crate::shared::confirm::Force;
 
 /// The secret that holds the variables.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Clone, Default)]
 pub(crate) struct Target {
     /// The environment that `{env}` stands for [env: KEYWARD_ENVIRONMENT] [default: the project's]
     #[arg(long, value_name = "NAME")]

@@ -15,7 +15,7 @@ use crate::error::CliError;
 /// # Errors
 /// `write` fails, or the file cannot be made. An earlier file of that name is unchanged.
 pub(crate) fn replace<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, CliError>) -> Result<T, CliError> {
-    let failed = |error: io::Error| CliError::file(path, "cannot write", &error);
+    let failed = CliError::unwritable(path);
 
     // Devices, pipes and the files behind inherited descriptors must not be replaced.
     if path.metadata().is_ok_and(|found| !found.is_file()) || is_descriptor(path) {
@@ -33,6 +33,11 @@ pub(crate) fn replace<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Cli
     let written = write(replacement.file())?;
     replacement.commit().map_err(failed)?;
     Ok(written)
+}
+
+/// Writes a file that only its owner can read, with [`replace`].
+pub(crate) fn save(path: &Path, content: impl AsRef<[u8]>) -> Result<(), CliError> {
+    replace(path, |mut file| file.write_all(content.as_ref()).map_err(CliError::unwritable(path)))
 }
 
 /// Returns standard output or standard error, if `path` is `-` or leads to where that stream goes.

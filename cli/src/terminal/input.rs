@@ -248,7 +248,7 @@ pub(crate) fn secret(prompt: &str) -> Text {
         if io::stdin().is_terminal() { prompt_input(prompt)? } else { document::text(&read_stdin(None)?, STDIN)? };
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
-        return Err(CliError::Usage(format!("nothing was given for the {prompt}")));
+        return Err(CliError::not_given(prompt));
     }
     Ok(Zeroizing::new(line.to_owned()))
 }

@@ -306,11 +306,17 @@ impl Output {
     ///
     /// # Errors
     /// As [`Output::document`].
-    pub(crate) fn rows(&mut self, document: &Value, headers: &[&str], rows: &[Vec<String>]) -> PrintResult {
+    pub(crate) fn rows(
+        &mut self,
+        document: &Value,
+        headers: &[&str],
+        rows: impl IntoIterator<Item: IntoIterator<Item: Into<String>>>,
+    ) -> PrintResult {
         if self.field.is_some() || self.format != Format::Table {
             return self.document(document);
         }
-        self.table(headers, rows)
+        let rows: Vec<Vec<String>> = rows.into_iter().map(|row| row.into_iter().map(Into::into).collect()).collect();
+        self.table(headers, &rows)
     }
 
     /// Like [`Self::rows`], for a table of keys and values.
@@ -319,14 +325,12 @@ impl Output {
         document: &Value,
         pairs: impl IntoIterator<Item = (&'a str, String)>,
     ) -> PrintResult {
-        let rows: Vec<_> = pairs.into_iter().map(|(key, value)| vec![key.to_owned(), value]).collect();
-        self.rows(document, &["Key", "Value"], &rows)
+        self.rows(document, &["Key", "Value"], pairs.into_iter().map(|(key, value)| [key.to_owned(), value]))
     }
 
     /// Prints a list of names, in a table of one column.
     pub(crate) fn names(&mut self, header: &str, names: &[String]) -> PrintResult {
-        let rows: Vec<_> = names.iter().map(|name| vec![printable(name)]).collect();
-        self.rows(&json!(names), &[header], &rows)
+        self.rows(&json!(names), &[header], names.iter().map(|name| [printable(name)]))
     }
 
     /// Prints a response in Vault's envelope. Tables show only `shown`, where `-field` also looks first; JSON and YAML
@@ -385,8 +389,13 @@ impl Output {
 
     /// The server's warnings, on standard error.
     pub(crate) fn warnings(&mut self, body: &Value) {
-        for warning in body["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            self.hint(&format!("warning: {}", printable(warning)));
+        self.warn(body["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str));
+    }
+
+    /// Warnings whose text comes from the server, on standard error.
+    pub(crate) fn warn(&mut self, warnings: impl IntoIterator<Item: AsRef<str>>) {
+        for warning in warnings {
+            self.hint(&format!("warning: {}", printable(warning.as_ref())));
         }
     }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::borrow;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::flags::seconds;
+use crate::shared::flags::{id_with, seconds};
 use crate::shared::grants::destination::{DestinationFlag, USE};
 use crate::shared::grants::handles::{Handles, keep, show};
 use crate::shared::grants::store::{StoredGrant, issuer};
@@ -32,7 +32,7 @@ const POLL_MAX: Duration = Duration::from_secs(4);
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The `access` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Ask a person for access for some hours, or for a grant to read or use one secret
     Request(Box<Ask>),
@@ -41,7 +41,7 @@ pub(crate) enum Command {
 }
 
 /// Arguments of `access request`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward access request secret/prod/ -until=4h -write -reason='fix the mail settings'\n  keyward access request secret/prod/db -purpose=migration -reason='add an index' -wait\n  keyward grant read secret/prod/db\n  keyward access request secret/pay/stripe -key=value -destination=https://api.example.com -uses=5 -for=30m -wait=10m"
 )]
@@ -81,7 +81,7 @@ pub(crate) struct Ask {
 }
 
 /// Arguments of `access collect`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Collect {
     #[command(flatten)]
     waiting: Waiting,
@@ -90,7 +90,7 @@ pub(crate) struct Collect {
     id: String,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct Waiting {
     /// Wait for the answer, at most this long, and store a grant [default duration: until the request lapses]
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "24h", value_parser = seconds)]
@@ -231,9 +231,8 @@ pub(super) fn wait(client: &Client, id: &str, wait_s: u64) -> Result<Request, Cl
     let mut delay = POLL_MIN;
     loop {
         let left = Duration::from_secs(wait_s).saturating_sub(began.elapsed());
-        match client.get(&format!("{INBOX}/{id}"), &[]).map_err(CliError::from) {
-            Ok(response) => {
-                let request = response.map(|response| response.parse_data::<Request>()).transpose()?;
+        match client.get_data::<Request>(&format!("{INBOX}/{id}"), &[]).map_err(CliError::from) {
+            Ok(request) => {
                 let request = request.ok_or_else(|| CliError::Absent(format!("you have no request `{id}`"), None))?;
                 if request.state != "pending" || left.is_zero() {
                     return Ok(request);
@@ -300,8 +299,6 @@ fn collect(
 }
 
 /// A slash would address another endpoint.
-fn id(text: &str) -> Result<String, String> {
-    let is_id =
-        |id: &&str| id.strip_prefix("ar_").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    Some(text.trim()).filter(is_id).map(str::to_owned).ok_or_else(|| "the id of an access request: ar_…".to_owned())
+fn id(text: &str) -> Result<String, &'static str> {
+    id_with("ar_", text.trim()).ok_or("the id of an access request: ar_…")
 }

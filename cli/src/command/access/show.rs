@@ -37,8 +37,7 @@ pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
             .print_status(&format!("no right of {} to a secret was found", printable(&access.party.name)));
     }
 
-    let rows: Vec<_> = access.rights.iter().map(row).collect();
-    session.output.rows(&json!(access), &["Path", "Access", "Why", "Until", "Last used"], &rows)
+    session.output.rows(&json!(access), &["Path", "Access", "Why", "Until", "Last used"], access.rights.iter().map(row))
 }
 
 fn is_caller(refusal: &Refusal, who: &str) -> bool {

@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::shared::backups::destination::{Settings, scratch};
 
 /// The access to an archive in a bucket.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(super) struct ArchiveAccess {
     /// For a PATH like s3://bucket/prefix/audit: a server's configuration, with the S3 settings in its [backup] section
     /// [default: AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS's other variables]

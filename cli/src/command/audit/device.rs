@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::terminal::input;
 
 /// Arguments of `audit enable`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "The server needs `unsafe_allow_api_audit_creation` in its configuration.")]
 pub(crate) struct Enable {
     /// The type of the device: file
@@ -28,13 +28,6 @@ pub(crate) struct Enable {
     local: bool,
 }
 
-/// Arguments of `audit disable`.
-#[derive(Args, Debug)]
-pub(crate) struct Disable {
-    /// The name of the device
-    path: String,
-}
-
 pub(super) fn enable(session: &mut Session, arguments: &Enable) -> Result<(), CliError> {
     let Enable { kind, options, path, description, local } = arguments;
     let path = name(path.as_deref().unwrap_or(kind))?;
@@ -49,8 +42,8 @@ pub(super) fn enable(session: &mut Session, arguments: &Enable) -> Result<(), Cl
     )
 }
 
-pub(super) fn disable(session: &mut Session, arguments: &Disable) -> Result<(), CliError> {
-    let path = name(&arguments.path)?;
+pub(super) fn disable(session: &mut Session, path: &str) -> Result<(), CliError> {
+    let path = name(path)?;
     session.client()?.plain().delete(&format!("sys/audit/{path}"), &[])?;
     session.output.print_outcome(
         &format!("disabled the audit device at {path}/, if it was enabled"),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use clap::Args;
 use keyward_api::audit::Device;
 use keyward_sdk::{Error, Refusal};
 use serde_json::{Map, Value, json};
@@ -16,19 +15,11 @@ use crate::terminal::output::{Format, cell};
 /// The description of Keyward's built-in device.
 const OWN: &str = "every request, before it is answered; always on";
 
-/// Arguments of `audit list`.
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Also show replication and options
-    #[arg(long)]
-    detailed: bool,
-}
-
 /// Lists the devices. If the server lacks the endpoint, shows Keyward's built-in device, which cannot be disabled.
 ///
 /// # Errors
 /// The request fails.
-pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliError> {
+pub(crate) fn run(session: &mut Session, detailed: bool) -> Result<(), CliError> {
     let client = session.client()?;
     let found = match read_data::<BTreeMap<String, Device>>(&client, "sys/audit") {
         Ok(found) => found,
@@ -42,20 +33,17 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
         (keyward_api::parse(&own).unwrap_or_default(), own)
     });
     let is_own = devices.get("audit/").is_some_and(|device| device.description.as_deref() == Some(OWN));
-    let rows: Vec<_> = devices
-        .iter()
-        .map(|(path, device)| {
-            let mut row = vec![path.clone(), cell_of(&device.kind), cell_of(&device.description)];
-            if arguments.detailed {
-                row.push(if device.local { "local" } else { "replicated" }.to_owned());
-                row.push(options(&device.options));
-            }
-            row
-        })
-        .collect();
+    let rows = devices.iter().map(|(path, device)| {
+        let mut row = vec![path.clone(), cell_of(&device.kind), cell_of(&device.description)];
+        if detailed {
+            row.push(if device.local { "local" } else { "replicated" }.to_owned());
+            row.push(options(&device.options));
+        }
+        row
+    });
 
     let headers = ["Path", "Type", "Description", "Replication", "Options"];
-    session.output.rows(&document, &headers[..if arguments.detailed { 5 } else { 3 }], &rows)?;
+    session.output.rows(&document, &headers[..if detailed { 5 } else { 3 }], rows)?;
     if is_own && session.output.format() == Format::Table {
         let here = session.env.local_server_of(&client).and_then(|server| server.data);
         let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());

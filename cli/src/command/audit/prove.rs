@@ -10,7 +10,8 @@ use serde_json::json;
 use super::verify::proofs::read;
 use super::{Session, TAMPERED};
 use crate::error::CliError;
-use crate::shared::proofs::{PROOFS, check, create_dir, fetch, record_id, save};
+use crate::shared::proofs::{PROOFS, check, create_dir, fetch, record_id};
+use crate::terminal::file::save;
 
 /// Exit code of a result that lacks a part.
 pub(crate) const INCOMPLETE: u8 = 3;
@@ -19,7 +20,7 @@ const CHECKPOINTS: &str = "sys/audit-checkpoints";
 pub(super) const NO_WITNESS: &str = "no other member has cosigned, so this rests on the word of the node's operator";
 
 /// Arguments of `audit prove`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward audit keys > keys.txt\n  keyward audit prove -out=read.tlog-proof ae_01JB8ZQ4T6V0X2Y5A7C9E1G3H5\n  keyward audit verify -keys=keys.txt read.tlog-proof\n  keyward audit prove -extends=read.tlog-proof -out=today.consistency\n  keyward audit verify -keys=keys.txt -extends=read.tlog-proof today.consistency"
 )]
@@ -39,7 +40,7 @@ pub(crate) struct Prove {
 }
 
 /// Arguments of `audit checkpoint`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Exit codes: 0 saved, 1 a member refuses to cosign, 3 the checkpoint of a member is missing.")]
 pub(crate) struct Checkpoint {
     /// The directory for the files, which are named STREAM.SEQ.checkpoint

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_BYTES: usize = 64 << 10;
 
 /// Arguments of `audit tail`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Each record is one line of JSON, as stored in the file. To resume, pass the last line's `seq` as -after=SEQ.\nThe files are preallocated with zeros, which is why `tail -f` shows nothing. For a log shipper, set audit.stream in the server's configuration.\n\nExamples:\n  keyward audit tail -f\n  keyward audit tail -f -from=/var/lib/keyward/audit | jq -c 'select(.outcome == \"deny\")'\n  keyward audit tail -after=123456 -f"
 )]

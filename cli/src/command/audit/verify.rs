@@ -22,7 +22,7 @@ use crate::shared::flags::time;
 const UNREADABLE: u8 = 3;
 
 /// Arguments of `audit verify`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Exit codes: 0 intact, 1 not intact, 2 wrong arguments, 3 a file cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit\n  kcat -C -b kafka:9092 -t keyward.audit -e | keyward audit verify --heads heads.txt -\n  keyward audit verify --keys keys.txt --witnesses 2 read.tlog-proof"
 )]

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::flags::mount_path;
+use crate::shared::responses::strings;
 
 /// Arguments of `auth link-group`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward auth link-group oidc developers -sso=Engineering")]
 pub(crate) struct LinkGroup {
     /// The mount path of an OIDC, JWT or LDAP method
@@ -93,7 +94,7 @@ pub(super) fn run(session: &mut Session, arguments: &LinkGroup) -> Result<(), Cl
 /// The group if it is linked, or else the linked groups in it.
 fn linked_groups(client: &Client, group: &Value, needs_all: bool) -> Result<Vec<Value>, CliError> {
     let mut groups = vec![group.clone()];
-    for id in group["member_group_ids"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    for id in strings(&group["member_group_ids"]) {
         match client.get(&format!("identity/group/id/{id}"), &[]) {
             // A new link needs only the rights to groups by name.
             Err(Error::Refused(Refusal { status: 403, .. })) if !needs_all => {}
@@ -138,7 +139,7 @@ fn accessor(client: &Client, mount: &str) -> Result<Value, CliError> {
     }
 
     let roles = client.get_body(&format!("auth/{mount}/role"), &[("list", "true")])?;
-    for name in roles["data"]["keys"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    for name in strings(&roles["data"]["keys"]) {
         if read(client, &format!("auth/{mount}/role/{name}"))?["groups_claim"] != "" {
             return Ok(method["accessor"].clone());
         }
@@ -166,5 +167,5 @@ fn unlinked_group(client: &Client, name: &str) -> Result<Value, CliError> {
 
 /// The data at a path, or null.
 fn read(client: &Client, path: &str) -> Result<Value, CliError> {
-    Ok(client.get(path, &[])?.map(|response| response.body["data"].clone()).unwrap_or_default())
+    Ok(client.get_body(path, &[])?["data"].clone())
 }

@@ -11,7 +11,7 @@ use crate::shared::flags::mount_path;
 use crate::terminal::input;
 
 /// Arguments of `auth test`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "It creates no token and no entity. The exit code is 2 if the login would fail.\n\nExample:\n  keyward auth test ldap ann"
 )]

@@ -16,7 +16,7 @@ use crate::shared::secret;
 const DECISION: &str = "ev_";
 
 /// Arguments of `authz explain`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward authz explain secret/app/db -for=policy:ci\n  keyward authz explain secret/app/db -for=entity:web -purpose=charge\n  keyward authz explain secret/pay/stripe -destination=https://api.example.com\n  keyward authz explain ev_01JD5Y8E3M5P7R9T1V3X5Z7B9D      (the decision ID from an error)"
 )]

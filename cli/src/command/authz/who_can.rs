@@ -18,7 +18,7 @@ use crate::shared::members::fetch;
 use crate::shared::secret;
 
 /// Arguments of `authz who-can`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct WhoCan {
     #[command(flatten)]
     pub(super) parts: secret::Parts,

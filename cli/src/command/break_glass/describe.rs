@@ -113,8 +113,8 @@ pub(super) fn table(session: &mut Session, accesses: &[Access]) -> Result<(), Cl
         let cells: [&str; 5] = [&access.id, access.state.name(), &short_name(&access.requester), deadline, &names];
         cells.map(|cell| escaped(cell).into_owned()).to_vec()
     };
-    let rows: Vec<_> = accesses.iter().map(row).collect();
-    session.output.rows(&json!({ "accesses": accesses }), &["Id", "State", "Requester", "Deadline", "Secrets"], &rows)
+    let rows = accesses.iter().map(row);
+    session.output.rows(&json!({ "accesses": accesses }), &["Id", "State", "Requester", "Deadline", "Secrets"], rows)
 }
 
 fn action(action: &Action) -> String {

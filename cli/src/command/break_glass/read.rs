@@ -15,7 +15,7 @@ use crate::shared::secret;
 use crate::terminal::text::escaped;
 
 /// Arguments of `break-glass read`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Each read is counted and recorded.\n\nExample:\n  keyward break-glass read secret/prod/db -field=password"
 )]

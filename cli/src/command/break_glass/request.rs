@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURES_MAX: u32 = 60;
 
 /// Arguments of `break-glass request`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Name the ticket with -ticket.\nWith -wait, the exit code is 0 only if the access is active.")]
 pub(crate) struct Request {
     /// The emergency, in 10 to 500 characters

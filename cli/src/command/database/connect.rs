@@ -13,7 +13,7 @@ use crate::shared::confirm::Force;
 use crate::terminal::input;
 
 /// Arguments of `database connect`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward database connect shop postgresql://keyward@db.example.com/shop       (asks for the password)\n  keyward database connect shop mysql://keyward@db.example.com -tls-ca=ca.pem -password=@FILE -rotate-root"
 )]
@@ -154,7 +154,7 @@ fn password(flag: Option<&str>, username: &str) -> Result<Zeroizing<String>, Cli
         }
     };
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(CliError::Usage(format!("nothing was given for the {prompt}"))),
+        "" => Err(CliError::not_given(&prompt)),
         line => Ok(Zeroizing::new(line.to_owned())),
     }
 }

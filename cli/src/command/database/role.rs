@@ -15,7 +15,7 @@ const STATIC_FLAGS: [&str; 5] =
     ["username", "alternate_username", "rotation_period", "rotation_schedule", "rotation_window"];
 
 /// Arguments of `database role`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward database role web -member-of=shop_rw               (creates web_a and web_b, which alternate)\n  keyward database role job -member-of=shop_ro -ttl=1h       (an account per lease)\n  keyward database role old -username=legacy                 (rotates the password of an existing user)"
 )]

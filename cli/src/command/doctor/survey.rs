@@ -1,7 +1,6 @@
 //! Collects the status of all nodes. A failed request does not stop the others.
 
 use keyward_api::cluster::Member;
-use keyward_api::status::SealStatus;
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
 use keyward_sdk::{Client, Fault, Target, Trust};
@@ -10,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::report::split;
 use crate::error::{CLUSTER_ONLY, CliError};
 use crate::shared::peers::{clock, peer};
+use crate::shared::responses::{read_or_default, seal_status};
 
 /// A cluster has at most 9 members, and some that join or leave.
 const NODES_MAX: usize = 32;
@@ -123,10 +123,10 @@ fn query_members(survey: &Survey, client: &Client, entry: Node) -> Vec<Node> {
 fn query(client: &Client) -> Node {
     let address = client.target().address.value.trim_end_matches('/').to_owned();
     let mut node = Node { address, now_s: SystemClock.now().seconds(), ..Node::default() };
-    match get::<SealStatus>(client, "sys/seal-status") {
+    match seal_status(client) {
         Ok(seal) if seal.sealed.is_some() => node.seal = seal,
         Ok(_) => node.error = Some(failure(&CliError::Unexpected("there is no seal status at this address".into()))),
-        Err(error) => node.error = Some(failure(&error)),
+        Err(error) => node.error = Some(failure(&error.into())),
     }
 
     if node.cause() == Some(&Cause::Expired) {
@@ -135,10 +135,10 @@ fn query(client: &Client) -> Node {
 
     if node.is_reachable() {
         node.ahead_s = clock(client);
-        node.leader = get(client, "sys/leader").unwrap_or_default();
-        match get(client, "sys/metrics") {
+        node.leader = read_or_default(client, "sys/leader", &[]).unwrap_or_default();
+        match read_or_default(client, "sys/metrics", &[]) {
             Ok(metrics) => node.metrics = metrics,
-            Err(error) => node.error = if node.is_unsealed() { Some(failure(&error)) } else { None },
+            Err(error) => node.error = node.is_unsealed().then(|| failure(&error.into())),
         }
         if node.has_sink_down() {
             let response = client.get("sys/audit-sinks", &[]).ok().flatten();
@@ -163,10 +163,6 @@ fn failure(error: &CliError) -> Failure {
     };
     let (what, hints) = split(error);
     Failure { what, hints, cause }
-}
-
-fn get<T: DeserializeOwned + Default>(client: &Client, path: &str) -> Result<T, CliError> {
-    Ok(client.get(path, &[])?.map(|response| response.parse()).transpose()?.unwrap_or_default())
 }
 
 /// A client that accepts any certificate, and therefore has no token, header or identity. It only reads the time: a

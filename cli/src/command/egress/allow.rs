@@ -15,7 +15,7 @@ use crate::shared::confirm::Force;
 use crate::terminal::input;
 
 /// Arguments of `egress allow`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  \
     keyward egress allow secret/ci/openai -service=openai\n  \
     keyward egress allow secret/prod/pay/stripe https://api.example.com/v1/ -in=header:authorization\n  \

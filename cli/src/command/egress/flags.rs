@@ -16,7 +16,7 @@ use crate::terminal::input;
 type Pair = (String, String);
 
 /// The members of a rule that its URL does not give.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone)]
 pub(super) struct Flags {
     /// The rule's name [default: its host or database]
     #[arg(long)]

@@ -1,6 +1,5 @@
 //! `egress list`: the rules that apply to a secret, or those in a folder.
 
-use clap::Args;
 use keyward_api::egress::{ResponseMode, Rule, RuleList, RulePage};
 use keyward_egress::rule::Destination;
 use keyward_model::OrderBy as _;
@@ -13,16 +12,8 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses::all_pages;
 
-/// Arguments of `egress list`.
-#[derive(Args, Debug)]
-pub(crate) struct Arguments {
-    /// `mount/path` or a URI; a folder ends with a slash [default: all mounts]
-    #[arg(value_name = "SECRET")]
-    name: Option<String>,
-}
-
-pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments) -> Result<(), CliError> {
-    let path = arguments.name.as_deref().map(|name| resolve(client, name)).transpose()?.unwrap_or_default();
+pub(super) fn run(session: &mut Session, client: &Client, name: Option<&str>) -> Result<(), CliError> {
+    let path = name.map(|name| resolve(client, name)).transpose()?.unwrap_or_default();
     let mut lists = if path.is_empty() || path.ends_with('/') { below(client, &path)? } else { Vec::new() };
     match (!path.is_empty()).then(|| status(client, &path)) {
         None => {}
@@ -50,8 +41,8 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
 
     lists.order_by(|one, other| one.path.cmp(&other.path));
     // A shorter path is that of a folder above.
-    let rows: Vec<_> = lists.iter().flat_map(|list| rows(list, list.path.len() < path.len())).collect();
-    session.output.rows(&json!(lists), &["Path", "Rule", "Destination", "Allows"], &rows)
+    let rows = lists.iter().flat_map(|list| rows(list, list.path.len() < path.len()));
+    session.output.rows(&json!(lists), &["Path", "Rule", "Destination", "Allows"], rows)
 }
 
 fn below(client: &Client, prefix: &str) -> Result<Vec<RuleList>, CliError> {

@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::shared::confirm::Force;
 
 /// Arguments of `egress remove`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     name: Name,

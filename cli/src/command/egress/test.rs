@@ -11,7 +11,7 @@ use crate::command::Session;
 use crate::error::CliError;
 
 /// Arguments of `egress test`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Exits with 2 if the call would be refused. Your own right to use the secret is not tested.")]
 pub(crate) struct Arguments {
     #[command(flatten)]

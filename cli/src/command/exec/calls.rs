@@ -12,7 +12,7 @@ use super::options::{Options, pair};
 use crate::error::CliError;
 
 /// Arguments of `exec sql`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward exec sql order-by-id 1842 -secret=database/creds/reports")]
 pub(crate) struct Sql {
     /// The ID of a statement in an egress rule of the secret
@@ -28,7 +28,7 @@ pub(crate) struct Sql {
 }
 
 /// Arguments of `exec ldap`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Without a filter, the command only binds.\n\nExample:\n  keyward exec ldap ldaps://ldap.example.com '(uid=ann)' cn mail -secret=secret/ldap#password \\\n      -bind-dn=cn=reader,dc=example,dc=com -base=dc=example,dc=com"
 )]
@@ -57,7 +57,7 @@ pub(crate) struct Ldap {
     pub(super) options: Options,
 }
 
-#[derive(ValueEnum, Clone, Copy, Debug)]
+#[derive(ValueEnum, Clone, Copy)]
 enum Scope {
     Base,
     One,
@@ -65,7 +65,7 @@ enum Scope {
 }
 
 /// Arguments of `exec ssh`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Example:\n  keyward exec ssh deploy@web1.example.com restart unit=shop -secret=secret/ssh/deploy"
 )]

@@ -14,7 +14,7 @@ use crate::terminal::input;
 const SLOT_REFERENCE: &str = "{{slot:";
 
 /// Arguments of `exec http`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Write {{slot:NAME}} where a secret belongs. The response body goes to standard output, without the secret.\nThe exit code is 3 if the target reports a failure or a redirect, or if the body is cut off or unreadable.\n\nExamples:\n  keyward exec http POST https://api.example.com/v1/charges -secret=key=secret/pay/stripe#value \\\n      -H 'Authorization: Bearer {{slot:key}}' -d amount=1000\n  keyward exec http GET https://s3.example.com/reports/a.csv -secret=secret/s3 -sign=aws-v4"
 )]

@@ -20,7 +20,7 @@ use crate::terminal::input;
 const DEFAULT_SLOT: &str = "key";
 
 /// Flags of every call.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Options {
     /// A secret, and the slot name that refers to it [default name: key]; may be repeated
     #[arg(long, value_name = "[SLOT=]SECRET[#KEY]", required = true)]
@@ -107,11 +107,7 @@ impl Options {
             } else {
                 let purpose = self.purpose.as_deref();
                 let to = destination(&request.call);
-                let (handle, signer) = grants::stored_for_use(session, &client, &slot.uri, purpose, to.as_ref())?;
-                if signer.is_some() {
-                    client = client.with_dpop(signer);
-                }
-                handle
+                grants::stored_for_use(session, &mut client, &slot.uri, purpose, to.as_ref())?
             };
             request.grants.insert(name.to_owned(), handle);
         }

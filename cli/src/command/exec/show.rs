@@ -127,7 +127,7 @@ fn body(output: &mut Output, connector: Connector, answer: &Answer) -> Result<()
             let cells = |row: &Value| row.as_array().into_iter().flatten().map(cell).collect::<Vec<_>>();
             let columns = cells(&body["columns"]);
             let rows = body["rows"].as_array().into_iter().flatten().map(cells);
-            output.rows(body, &columns.iter().map(String::as_str).collect::<Vec<_>>(), &rows.collect::<Vec<_>>())
+            output.rows(body, &columns.iter().map(String::as_str).collect::<Vec<_>>(), rows)
         }
         (BodyEncoding::Json, Connector::Ssh) if !body["stdout"].is_null() => {
             match body["stdout"].as_str() {

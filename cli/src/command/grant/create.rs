@@ -20,7 +20,7 @@ use crate::shared::grants::{Purpose, display, now};
 use crate::shared::secret;
 
 /// Arguments of `grant create`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create database/creds/app -purpose=report\n  keyward grant create secret/pay/stripe -key=value -destination=https://api.example.com\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
 )]

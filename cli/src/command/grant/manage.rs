@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::shared::grants::handles::{self, Handles};
 use crate::shared::grants::store::{GrantStore, StoredGrant, issuer, newest};
 use crate::shared::grants::{display, now};
-use crate::shared::responses::all_pages;
+use crate::shared::responses::{all_pages, read_or_default};
 use crate::shared::secret;
 use crate::terminal::output;
 
@@ -23,7 +23,7 @@ const ID: &str = "gr_";
 const PAGE: &str = "1000";
 
 /// Arguments of `grant list`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct List {
     /// Include the grants of other subjects
     #[arg(long)]
@@ -33,7 +33,7 @@ pub(crate) struct List {
 }
 
 /// A grant.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct GrantRef {
     #[command(flatten)]
     parts: secret::Parts,
@@ -43,7 +43,7 @@ pub(crate) struct GrantRef {
 }
 
 /// Arguments of `grant revoke`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Revoking other subjects' grants requires permission to administer grants.\n\nExamples:\n  keyward grant revoke secret/app/db\n  keyward grant revoke -subject=entity:web -reason='INC-7'"
 )]
@@ -95,7 +95,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         let purpose = printable(summary.purpose.as_deref().unwrap_or("-"));
         let uses = uses.zip(summary.max_uses);
         let uses = uses.map_or_else(|| display::UNLIMITED.to_owned(), |(uses, max)| format!("{uses} of {max}"));
-        let expires = display::moment(Some(&summary.expires_at));
+        let expires = display::moment(&summary.expires_at);
         let mut row = vec![printable(&summary.grant_id), name, purpose, uses, expires, printable(&state)];
         row.extend(arguments.all.then(|| printable(&subject)));
         row
@@ -114,8 +114,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 /// All grants below a prefix, page by page.
 fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>, CliError> {
     all_pages(&[("limit", Some(PAGE)), ("prefix", prefix), ("all", all.then_some("true"))], |query| {
-        let page: GrantPage =
-            client.get("grants", query)?.map(|response| response.parse()).transpose()?.unwrap_or_default();
+        let page: GrantPage = read_or_default(client, "grants", query)?;
         Ok((page.grants, page.next))
     })
 }
@@ -131,7 +130,7 @@ pub(super) fn show(session: &mut Session, grant_ref: &GrantRef) -> Result<(), Cl
     if grant.summary.max_uses.is_some() {
         details.extend(grant.summary.uses_remaining.map(|left| ("left", left.to_string())));
     }
-    details.push(("ends", display::moment(Some(&grant.summary.expires_at))));
+    details.push(("ends", display::moment(&grant.summary.expires_at)));
     details.extend([("state", printable(&grant.state)), ("subject", printable(&grant.subject))]);
     session.output.print_details(&response.body, &details)
 }

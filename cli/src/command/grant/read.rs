@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
+use crate::shared::body::given;
 use crate::shared::grants::destination::USE;
 use crate::shared::grants::store::{GrantStore, StoredGrant, issuer, newest};
 use crate::shared::grants::value::show;
@@ -18,7 +19,7 @@ use crate::shared::secret;
 use crate::terminal::input;
 
 /// Arguments of `grant read`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Uses the newest grant that `keyward grant create` stored for this secret. Each read consumes one use, even if the response is lost.\n\nExample:\n  keyward grant read secret/app/db -field=password"
 )]
@@ -56,10 +57,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     }
 
     let permit = permit(session, arguments, &uri, &issuer(&client))?;
-    let mut body = json!({"uri": uri.to_string()});
-    if let Some(purpose) = &arguments.purpose.purpose {
-        body["purpose"] = purpose.as_str().into();
-    }
+    let body = given(json!({"uri": uri.to_string(), "purpose": arguments.purpose.purpose}));
 
     let sender = permit.stored_grant.as_ref().map_or(Ok(None), StoredGrant::sender)?;
     let action = permit.stored_grant.as_ref().map(|stored_grant| stored_grant.action.as_str());

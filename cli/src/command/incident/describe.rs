@@ -189,8 +189,8 @@ pub(super) fn table(session: &mut Session, incidents: &[Summary]) -> Result<(), 
         let cells: [&str; 6] = [&it.id, it.kind.name(), &title, &state, &it.opened_at, &short_name(&it.opened_by)];
         cells.map(|cell| escaped(cell).into_owned()).to_vec()
     };
-    let rows: Vec<_> = incidents.iter().map(row).collect();
-    session.output.rows(&json!(incidents), &["Id", "Kind", "Target", "State", "Opened", "By"], &rows)
+    let rows = incidents.iter().map(row);
+    session.output.rows(&json!(incidents), &["Id", "Kind", "Target", "State", "Opened", "By"], rows)
 }
 
 const fn block(summary: &Summary) -> &'static str {

@@ -15,13 +15,14 @@ use serde_json::json;
 use self::evidence::Evidence;
 use super::{Session, Target, fetch};
 use crate::error::CliError;
-use crate::shared::proofs::{create_dir, save};
+use crate::shared::proofs::create_dir;
+use crate::terminal::file::save;
 
 /// The exit code if the page was written, but has gaps.
 const EXIT_INCOMPLETE: u8 = 4;
 
 /// Arguments of `incident report`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Exit codes: 0 written, 4 written, but with gaps.\n\nExample:\n  keyward incident report -out=report inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D\n  keyward audit verify -keys=report/keys.txt report/proofs"
 )]
@@ -53,11 +54,11 @@ pub(super) fn run(session: &mut Session, arguments: &Report) -> Result<(), CliEr
     create_dir(&dir.join("proofs"))?;
     for (id, proof) in &evidence.proofs {
         let path = dir.join(format!("proofs/{id}.tlog-proof"));
-        fs::write(&path, &proof.text).map_err(|error| CliError::file(&path, "cannot write", &error))?;
+        fs::write(&path, &proof.text).map_err(CliError::unwritable(&path))?;
     }
-    save(&dir.join("keys.txt"), &evidence.keys.iter().map(|key| format!("{key}\n")).collect::<String>())?;
+    save(&dir.join("keys.txt"), evidence.keys.iter().map(|key| format!("{key}\n")).collect::<String>())?;
     let path = dir.join("report.html");
-    save(&path, &page::render(&incident, &evidence, SystemClock.now()))?;
+    save(&path, page::render(&incident, &evidence, SystemClock.now()))?;
 
     let path = path.display().to_string();
     let proofs = evidence.proofs.len();

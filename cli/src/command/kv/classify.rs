@@ -10,7 +10,7 @@ use crate::error::CliError;
 const PATH: &str = "sys/key-classes";
 
 /// Arguments of `kv classify`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward kv classify -setting THEME_VARIANT BUILD_HASH\n  keyward kv classify")]
 pub(crate) struct Classify {
     /// Keys with these names never need to be replaced

@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::{CliError, explain};
+use crate::shared::body::given;
 use crate::shared::confirm::Force;
+use crate::shared::kv::Name;
 use crate::shared::kv::operation::search;
 use crate::shared::kv::variable::Variable;
-use crate::shared::kv::{Name, update};
 use crate::shared::secret;
 use crate::shared::variables::Target;
 use crate::terminal::text::trim;
@@ -35,7 +36,7 @@ const TRANSIENT: [&str; 7] = [
 ];
 
 /// Arguments of `kv copy`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward kv copy secret/app/db team/app/db\n  keyward kv copy secret/dev/shop#API_URL secret/staging/shop\n  keyward kv copy -r -all-versions secret/app team/app   (a folder; safe to repeat)"
 )]
@@ -48,7 +49,7 @@ pub(crate) struct Copy {
 }
 
 /// The source and destination.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Transfer {
     /// All secrets below a folder or mount
     #[arg(long, short)]
@@ -129,9 +130,9 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let from = at(&transfer.from)?;
     let to = at(&transfer.to)?;
     let operations = [action.of(transfer, &from.to_string(), &to.to_string())];
-    let response = transfer.force.send(|force| match client.post("bulk", &update::batch(&operations, force)) {
+    let response = transfer.force.send(|force| match post(client, &operations, force, false) {
         // Nothing ran. As the result of its operation, the refusal comes with its reason.
-        Err(Error::Refused(refusal)) if refusal.is("PROVIDER_NOT_SUPPORTED") => post_each(client, &operations, force),
+        Err(Error::Refused(refusal)) if refusal.is("PROVIDER_NOT_SUPPORTED") => post(client, &operations, force, true),
         response => response,
     })?;
 
@@ -155,11 +156,10 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     session.output.print_result(&raw, &format!("{} {from} to {to}{already}", action.did))
 }
 
-/// Sends a batch in which a failure stops no other operation.
-fn post_each(client: &Client, operations: &[Value], force: bool) -> Result<Response, Error> {
-    let mut body = update::batch(operations, force);
-    body["continue_on_error"] = true.into();
-    client.post("bulk", &body)
+/// Sends `operations`. With `continues`, a refusal is the result of its operation, and the others still run.
+fn post(client: &Client, operations: &[Value], force: bool, continues: bool) -> Result<Response, Error> {
+    let body = json!({ "operations": operations, "force": force.then_some(true), "continue_on_error": continues.then_some(true) });
+    client.post("bulk", &given(body))
 }
 
 /// Describes why an operation failed.
@@ -236,7 +236,7 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
 
         if !operations.is_empty() {
             session.output.progress("");
-            let response = transfer.force.send(|force| post_each(client, &operations, force)).inspect_err(|_| {
+            let response = transfer.force.send(|force| post(client, &operations, force, true)).inspect_err(|_| {
                 if report.done > 0 {
                     session.output.hint(&format!("{} secrets were {} before this error:", report.done, action.did));
                 }
@@ -244,9 +244,7 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
             let results = response.parse::<BulkResponse>()?.results;
             for ((name, operation), result) in names.into_iter().zip(&operations).zip(results) {
                 let result = report.ask_why(client, &name, operation, parse(&result)?)?;
-                for warning in &result.warnings {
-                    session.output.warnings(&json!({ "warnings": [format!("{name}: {warning}")] }));
-                }
+                session.output.warn(result.warnings.iter().map(|warning| format!("{name}: {warning}")));
                 report.add(name, result);
             }
         }
@@ -273,7 +271,7 @@ impl Report {
             return Ok(result);
         }
 
-        match client.post("bulk", &json!({ "operations": [operation] })) {
+        match post(client, std::slice::from_ref(operation), false, false) {
             // The right has arrived meanwhile, so the operation has run.
             Ok(response) => Ok(parse(&response.body["results"][0])?),
             Err(error) => {

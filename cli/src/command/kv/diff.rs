@@ -16,7 +16,7 @@ use crate::shared::kv::folder::{self, Data, Omissions, Version, differing};
 const DIFFERENT: u8 = 3;
 
 /// Arguments of `kv diff`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward kv diff secret/dev/shop secret/prod/shop\n  \
                         keyward kv diff secret/dev/ secret/prod/\n  \
                         keyward kv diff -versions=1,3 -show-values secret/dev/shop")]

@@ -15,7 +15,7 @@ use crate::terminal::file;
 use crate::terminal::output::{self, Format};
 
 /// Arguments of `kv export`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "The file is not encrypted, and has no older versions or metadata.\n\n\
                         Examples:\n  keyward kv export secret/dev dev.json\n  keyward kv export -format=yaml secret/dev")]
 pub(crate) struct Export {

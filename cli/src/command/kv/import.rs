@@ -18,7 +18,7 @@ use crate::shared::kv::update;
 use crate::terminal::input;
 
 /// Arguments of `kv import`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "The file maps paths to secrets: {\"shop/db\": {\"password\": \"…\"}}\n\
                         The preview marks keys as added (+), changed (~) or removed (-).\n\n\
                         Examples:\n  keyward kv import -dry-run secret/staging dev.json\n  \

@@ -23,7 +23,7 @@ use crate::terminal::{input, vault_words};
 const DESTROYED_BY: &str = "destroyed_by";
 
 /// The `kv metadata` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show settings, versions and their readers
     #[command(after_help = "Example:\n  keyward kv metadata get secret/app/db")]
@@ -44,7 +44,7 @@ pub(crate) enum Command {
 }
 
 /// Settings of one secret.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Settings {
     #[command(flatten)]
     name: Name,
@@ -65,7 +65,7 @@ pub(crate) struct Settings {
 }
 
 /// Settings to change.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Change {
     #[command(flatten)]
     settings: Settings,

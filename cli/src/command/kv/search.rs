@@ -12,7 +12,7 @@ use crate::shared::secret;
 use crate::terminal::input;
 
 /// Arguments of `kv search`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward kv search db                          (in all mounts)\n  keyward kv search db secret/prod\n  keyward kv search -key=DB_PASSWORD\n  keyward kv search -label=owner=payments"
 )]

@@ -22,7 +22,7 @@ use crate::shared::typos;
 const CLOCK_SKEW_S: i64 = 300;
 
 /// Arguments of `kv undelete`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Undelete {
     #[command(flatten)]
     name: Name,

@@ -19,7 +19,7 @@ use crate::terminal::text::suggestion;
 use crate::terminal::{input, vault_words};
 
 /// A new version.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward kv put secret/app/db password=-            (typed without echo, or piped)\n  keyward kv put secret/app/tls key=@server.key\n  keyward kv put secret/dev/shop @.env               (or @values.json, @values.yaml)\n  keyward kv put -cas=0 secret/app/db password=-     (only if the secret does not exist)"
 )]
@@ -37,7 +37,7 @@ pub(crate) struct Put {
 }
 
 /// Arguments of `kv patch`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Patch {
     #[command(flatten)]
     name: Name,
@@ -57,7 +57,7 @@ pub(crate) struct Patch {
     force: Force,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum PatchMethod {
     Patch,
     Rw,

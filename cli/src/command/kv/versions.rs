@@ -18,7 +18,7 @@ use crate::shared::{secret, typos};
 use crate::terminal::{input, vault_words};
 
 /// Arguments of `kv delete`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Delete {
     #[command(flatten)]
     name: Name,
@@ -36,7 +36,7 @@ pub(crate) struct Delete {
 }
 
 /// Versions of one secret.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct VersionList {
     #[command(flatten)]
     name: Name,
@@ -48,7 +48,7 @@ pub(crate) struct VersionList {
 }
 
 /// Arguments of `kv rollback`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rollback {
     #[command(flatten)]
     name: Name,

@@ -77,9 +77,7 @@ pub(super) fn browser_login(session: &mut Session, client: &Client, attempt: &At
         return Err(CliError::Absent(text, parameter("error_description")));
     };
 
-    let response =
-        client.get(&format!("{flow}/callback"), &[("state", &state), ("code", code), ("client_nonce", &nonce)])?;
-    Ok(response.map(|response| response.body).unwrap_or_default())
+    Ok(client.get_body(&format!("{flow}/callback"), &[("state", &state), ("code", code), ("client_nonce", &nonce)])?)
 }
 
 fn open(url: &Url) -> std::io::Result<()> {

@@ -20,10 +20,11 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
 use crate::shared::first_keys::NewKeys;
+use crate::shared::responses::read_or_default;
 use crate::terminal::input;
 
 /// Arguments of `migrate open`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Shows the plan, and carries it out unless you give -dry-run. A later snapshot of the same Vault imports what \
                   changed there, and keeps local changes.\n\nExamples:\n  keyward migrate open vault.snap\n  keyward migrate open \
@@ -58,10 +59,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
 
     let client = session.client()?.plain();
-    let is_uninitialized = match client.get("sys/init", &[])? {
-        Some(response) => response.parse::<InitStatus>()?.initialized == Some(false),
-        None => false,
-    };
+    let is_uninitialized = read_or_default::<InitStatus>(&client, "sys/init", &[])?.initialized == Some(false);
     if is_uninitialized && !open.dry_run && session.output.field().is_some() {
         return Err(CliError::Usage(
             "the server is not initialised, and -field would hide its keys and its root token; nothing was changed\n\

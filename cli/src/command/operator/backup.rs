@@ -19,7 +19,7 @@ use crate::shared::backups::destination::{Settings, is_location};
 use crate::shared::backups::{download, file, too_old};
 
 /// Arguments of `operator backup`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Backup {
     /// A file, a directory, s3://bucket/prefix, or `-` for standard output. An existing file is replaced once the
     /// backup is complete
@@ -35,7 +35,7 @@ pub(crate) struct Backup {
 }
 
 /// Arguments of `operator raft snapshot inspect`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Inspect {
     /// The backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup
     file: PathBuf,

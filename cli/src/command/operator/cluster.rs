@@ -16,7 +16,7 @@ use crate::terminal::cells::cell_of;
 use crate::terminal::vault_words;
 
 /// Arguments of `operator join-token`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Example, on the new machine:\n  keyward server --join kwj1.… --listen 10.0.0.2:8200\n  keyward operator join-token -field=join_token |\n    ssh node2 keyward server --join - --listen 10.0.0.2:8200"
 )]
@@ -36,23 +36,6 @@ pub(crate) struct JoinToken {
     /// The replica's region, for mounts that are limited to regions [default: none, or that of the replaced replica]
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
-}
-
-/// Arguments of `operator promote`.
-#[derive(Args, Debug)]
-pub(crate) struct Member {
-    /// The member's ID or name, as shown by `keyward operator members`
-    id: String,
-}
-
-/// Arguments of `operator remove`.
-#[derive(Args, Debug)]
-pub(crate) struct Remove {
-    /// The member's ID or name, as shown by `keyward operator members`
-    id: String,
-    /// Remove the node even if too few other nodes are reachable to keep a quorum
-    #[arg(long)]
-    force: bool,
 }
 
 /// Creates and prints a join token.
@@ -115,7 +98,7 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
         document["Nodes"] = vault_words::nodes(&data);
     }
 
-    session.output.rows(&document, HEADERS, &rows(&data))?;
+    session.output.rows(&document, HEADERS, rows(&data))?;
     warn_of_problems(session, &data);
     seal_status::hint_at_upgrade(&mut session.output, &data);
     if let Some(phase) = data.authority_rotation.as_deref().filter(|phase| *phase != "settled") {
@@ -133,16 +116,15 @@ pub(super) fn read_members(client: &Client) -> Result<(api::Members, Value), Cli
 ///
 /// # Errors
 /// The request fails, or there is no such member.
-pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), CliError> {
+pub(crate) fn remove(session: &mut Session, id: &str, force: bool) -> Result<(), CliError> {
     let client = session.client()?;
-    let path = format!("sys/cluster/members/{}", arguments.id.trim());
-    let force: &[(&str, &str)] = if arguments.force { &[("force", "true")] } else { &[] };
-    client.delete(&path, force)?.ok_or_else(|| absent(&arguments.id))?;
+    let path = format!("sys/cluster/members/{id}");
+    let force: &[(&str, &str)] = if force { &[("force", "true")] } else { &[] };
+    client.delete(&path, force)?.ok_or_else(|| absent(id))?;
 
     session.output.print_status(&format!(
-        "removed {}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
-         holds a copy of everything",
-        arguments.id.trim()
+        "removed {id}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
+         holds a copy of everything"
     ))?;
     session
         .output
@@ -154,10 +136,10 @@ pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), Cl
 ///
 /// # Errors
 /// The request fails, or there is no such member.
-pub(crate) fn promote(session: &mut Session, arguments: &Member) -> Result<(), CliError> {
-    let path = format!("sys/cluster/members/{}/promote", arguments.id.trim());
-    session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(&arguments.id))?;
-    session.output.print_status(&format!("{} votes", arguments.id.trim()))
+pub(crate) fn promote(session: &mut Session, id: &str) -> Result<(), CliError> {
+    let path = format!("sys/cluster/members/{id}/promote");
+    session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(id))?;
+    session.output.print_status(&format!("{id} votes"))
 }
 
 /// Transfers leadership.
@@ -187,8 +169,5 @@ pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
 }
 
 fn absent(id: &str) -> CliError {
-    CliError::Absent(
-        format!("there is no member `{}`", id.trim()),
-        Some("list the members: `keyward operator members`".into()),
-    )
+    CliError::Absent(format!("there is no member `{id}`"), Some("list the members: `keyward operator members`".into()))
 }

@@ -21,7 +21,7 @@ use crate::shared::backups::destination::{LocalBackup, Settings, scratch};
 use crate::shared::backups::file;
 
 /// The flags of a restore.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Destructions {
     /// Erase the versions that were destroyed since the backup again; with -path, leave them out [default: the server's
     /// backup.apply_destructions]

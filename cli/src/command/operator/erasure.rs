@@ -8,7 +8,7 @@ use crate::command::Session;
 use crate::error::CliError;
 
 /// Arguments of `operator erasure`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Erasure {
     /// The secret, with its mount and without `data/`
     #[arg(value_name = "MOUNT/PATH")]

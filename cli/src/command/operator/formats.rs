@@ -17,7 +17,7 @@ use crate::terminal::output::Output;
 const PATH: &str = "sys/cluster/formats";
 
 /// Arguments of `operator formats`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Formats {
     /// Put the newest format in use, and make all rules cover older mounts; afterwards no node can be downgraded
     #[arg(long)]
@@ -54,7 +54,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
     let row = |member: &Member| {
         vec![cell_or_dash(member.name.as_ref()), cell_or_dash(member.version.as_ref()), cell_or_dash(member.format)]
     };
-    let rows: Vec<_> = data.members.iter().map(row).collect();
 
     let document = json!({
         "in_use": formats.in_use,
@@ -65,7 +64,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
         session.output.text(&format!("Format {} of the data is in use.\n\n", cell_of(&formats.in_use)))?;
     }
 
-    session.output.rows(&document, &["Name", "Version", "Knows Format"], &rows)?;
+    session.output.rows(&document, &["Name", "Version", "Knows Format"], data.members.iter().map(row))?;
     hint_at_upgrade(&mut session.output, &data);
     name_old_mounts(&mut session.output, &client);
     Ok(())

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 use super::unseal::key_file;
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::shared::release;
 use crate::shared::root_token::{ATTEMPT, UPDATE, decode};
 use crate::shared::seal::Seal;
@@ -24,7 +25,7 @@ use crate::terminal::output::Format;
 use crate::terminal::program::Program;
 
 /// Without flags, prompts for each share and then shows the token.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "\
 All share holders at one terminal:
   keyward operator generate-root
@@ -74,14 +75,12 @@ pub(crate) struct GenerateRoot {
 impl GenerateRoot {
     /// Begins a generation with the chosen seal and tenant.
     fn begin(&self, client: &Client, mut body: Value) -> Result<Response, CliError> {
-        if let Some(seal) = self.with {
-            body["with"] = seal.name().into();
-        }
+        body["with"] = json!(self.with.map(Seal::name));
         if let Some(tenant) = self.tenant() {
             release::require_supported(client, "a root token of a tenant")?;
             body["tenant"] = tenant.into();
         }
-        Ok(client.put(ATTEMPT, &body)?)
+        Ok(client.put(ATTEMPT, &given(body))?)
     }
 
     fn tenant(&self) -> Option<&str> {
@@ -130,8 +129,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     }
 
     if arguments.init {
-        let body = arguments.otp.as_ref().map_or_else(|| json!({}), |otp| json!({ "otp": otp }));
-        let attempt = arguments.begin(&client, body)?;
+        let attempt = arguments.begin(&client, json!({ "otp": arguments.otp }))?;
         show(session, &attempt)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
@@ -175,7 +173,7 @@ fn contribute(client: &Client, nonce: &str, text: &str) -> Result<Response, CliE
         }
     }
 
-    last.ok_or_else(|| CliError::Usage("nothing was given for the share".into()))
+    last.ok_or_else(|| CliError::not_given("share"))
 }
 
 fn status(client: &Client) -> Result<Response, CliError> {

@@ -156,7 +156,7 @@ impl History {
 fn create() -> Result<(TempDir, File), CliError> {
     let folder = scratch(0)?;
     let path = folder.path().join(FILE);
-    let file = File::create(&path).map_err(|error| CliError::file(&path, "cannot write", &error))?;
+    let file = File::create(&path).map_err(CliError::unwritable(&path))?;
     Ok((folder, file))
 }
 

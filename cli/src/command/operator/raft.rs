@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::terminal::cells::cell_of;
 
 /// Subcommands of `operator raft`.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the nodes of the cluster; `keyward operator members` shows more details
     ListPeers,
@@ -33,7 +33,7 @@ pub(crate) enum Command {
 }
 
 /// Subcommands of `operator raft snapshot`.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Snapshot {
     /// The same as `keyward operator backup`
     Save(backup::Backup),
@@ -69,9 +69,8 @@ fn list_peers(session: &mut Session) -> Result<(), CliError> {
         let state = if member.leader { "leader" } else { "follower" };
         vec![cell_of(&node_id(member)), cell_of(&member.node_address), state.to_owned(), member.is_voter().to_string()]
     };
-    let rows: Vec<_> = data.members.iter().map(row).collect();
     let document = json!({"data": {"config": {"servers": peers(&data)}}});
-    session.output.rows(&document, &["Node", "Address", "State", "Voter"], &rows)
+    session.output.rows(&document, &["Node", "Address", "State", "Voter"], data.members.iter().map(row))
 }
 
 fn node_id(member: &Member) -> Option<&String> {

@@ -27,7 +27,7 @@ use crate::shared::{config, user};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `operator recover`. The node's server must be stopped.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Run --check on every surviving node first, then recover the one with the highest last entry:\n  keyward operator recover --config /etc/keyward/keyward.toml --check\n  keyward operator recover --config /etc/keyward/keyward.toml"
 )]

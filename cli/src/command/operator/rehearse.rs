@@ -30,7 +30,7 @@ use crate::shared::backups::destination::{self, Settings};
 use crate::shared::backups::{self, file};
 
 /// Arguments of `operator rehearse`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rehearse {
     /// A backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup [default: the
     /// destination of the schedule]

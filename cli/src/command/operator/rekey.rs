@@ -12,11 +12,12 @@ use zeroize::Zeroizing;
 use super::seals;
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::shared::seal::Seal;
 use crate::terminal::input;
 
 /// Without a step flag, prompts for the current keys or reads them from standard input, one per line.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "\
 New shares, a new passphrase or new key files, whichever the server has:
   keyward operator rekey
@@ -64,7 +65,7 @@ pub(crate) struct Rekey {
 }
 
 /// The keys of a new seal.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct NewKeys {
     /// Number of new shares [default: unchanged, or 5]
     #[arg(long, short = 'n', value_name = "NUMBER")]
@@ -78,7 +79,7 @@ pub(crate) struct NewKeys {
 }
 
 /// How a change of seals is authorised.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Proof {
     /// The current seal whose keys are entered
     #[arg(long, value_name = "SEAL")]
@@ -126,16 +127,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliErr
     let replaces = seal != Seal::Recovery && !regular.contains(&seal);
     let remove = if replaces { Some(only("use `keyward operator seals add` and `seals remove`")?) } else { None };
     let mut request = arguments.keys.request(seal, &seals)?;
-    if let Some(remove) = remove {
-        request["remove"] = remove.name().into();
-    }
-    if let Some(node) = &arguments.node {
-        request["node"] = node.as_str().into();
-    }
+    request["remove"] = json!(remove.map(Seal::name));
+    request["node"] = json!(arguments.node);
     if arguments.proof.init {
         request["require_verification"] = arguments.verify.into(); // as scripts for `vault` expect it
     }
-    ceremony::begin(session, &client, request, &arguments.proof)
+    ceremony::begin(session, &client, given(request), &arguments.proof)
 }
 
 impl NewKeys {

@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::shared::{config, user};
 
 /// Arguments of `operator repair`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward operator repair -data=/var/lib/keyward new-audit-stream")]
 pub(crate) struct Repair {
     /// The step to take
@@ -25,7 +25,7 @@ pub(crate) struct Repair {
     data: Option<PathBuf>,
 }
 
-#[derive(ValueEnum, Debug, Clone, Copy)]
+#[derive(ValueEnum, Clone, Copy)]
 enum Step {
     /// On a stopped node: begin a new audit stream, and keep the old files
     NewAuditStream,

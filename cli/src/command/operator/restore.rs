@@ -30,7 +30,7 @@ use crate::terminal::cells::cell_of;
 const DRY_RUN: &str = "The node would accept it. Nothing was changed.";
 
 /// Arguments of `operator restore`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Restore {
     /// A backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup and, without -path,
     /// the changes after it
@@ -79,7 +79,7 @@ pub(crate) struct Restore {
 }
 
 /// Arguments of `operator raft snapshot restore`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Replace {
     /// The backup, or `-` for standard input
     file: PathBuf,
@@ -88,14 +88,6 @@ pub(crate) struct Replace {
     force: bool,
     #[command(flatten)]
     destructions: Destructions,
-}
-
-/// Arguments of `operator resume`.
-#[derive(Args, Debug)]
-pub(crate) struct Resume {
-    /// Resume although the original cluster seems to be running
-    #[arg(long)]
-    force: bool,
 }
 
 /// Restores a backup, or a part of it.
@@ -242,8 +234,8 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 ///
 /// # Errors
 /// The request fails.
-pub(crate) fn resume(session: &mut Session, arguments: &Resume) -> Result<(), CliError> {
-    let request = json!({ "check_original": !arguments.force });
+pub(crate) fn resume(session: &mut Session, force: bool) -> Result<(), CliError> {
+    let request = json!({ "check_original": !force });
     let (resumed, data) = responses::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &request)?)?;
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     session.output.print_result(&data, text)?;
@@ -272,8 +264,7 @@ fn check_passwords(session: &mut Session) -> Result<PasswordCheck, CliError> {
     let client = session.client()?.plain();
     let mut remaining = usize::MAX;
     loop {
-        let response = client.get("sys/database-passwords", &[])?;
-        let check: PasswordCheck = response.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
+        let check: PasswordCheck = client.get_data("sys/database-passwords", &[])?.unwrap_or_default();
         if !(1..remaining).contains(&check.remaining) {
             return Ok(check);
         }

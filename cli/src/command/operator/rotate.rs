@@ -34,7 +34,7 @@ type Status = (RootRotation, Value);
 type Keys = Vec<Zeroizing<String>>;
 
 /// Arguments of `operator rotate`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "\
 A new encryption key:
   keyward operator rotate
@@ -74,7 +74,7 @@ pub(crate) struct Rotate {
 }
 
 /// The arguments that describe a rotation.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[group(requires = "root")]
 struct Request {
     /// The present seal whose keys are entered
@@ -306,7 +306,7 @@ fn send(session: &mut Session, client: &Client, status: &RootRotation, keys: &Ke
         }
     }
 
-    last.ok_or_else(|| CliError::Usage(format!("nothing was given for the {}", cell_of(&status.key))))
+    last.ok_or_else(|| CliError::not_given(&cell_of(&status.key)))
 }
 
 fn show(session: &mut Session, (status, document): &Status) -> Result<(), CliError> {

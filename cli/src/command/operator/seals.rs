@@ -20,7 +20,7 @@ const ROLLOUT_POLLS: usize = 25;
 const ROLLOUT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Subcommands of `operator seals`.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show the seals
     List,
@@ -118,8 +118,7 @@ fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), Cl
         };
         vec![name, keys, state.to_owned()]
     };
-    let rows: Vec<_> = seals.seals.iter().map(row).collect();
-    session.output.rows(document, &["Seal", "Opened By", "State"], &rows)?;
+    session.output.rows(document, &["Seal", "Opened By", "State"], seals.seals.iter().map(row))?;
 
     let probes: Vec<_> = seals.seals.iter().chain(&seals.replica_seals).flat_map(probe_rows).collect();
     if !probes.is_empty() && session.output.is_for_person() {

@@ -12,13 +12,14 @@ use zeroize::Zeroizing;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::shared::seal::Seal;
 use crate::shared::{responses, seal_status};
 use crate::terminal::input;
 use crate::terminal::input::keys::{self, Kind};
 
 /// Arguments of `operator unseal`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Unseal {
     /// The share; if omitted or `-`, prompt without echo or read one or more from standard input. For a key file seal, the file's
     /// content is sent
@@ -65,17 +66,14 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
 /// Sends the keys in `text` until the server is unsealed. Returns the last response.
 fn submit(client: &Client, text: &str, with: Option<Seal>) -> Result<Value, CliError> {
     let send = |key: &str, with: Option<Seal>| {
-        let mut body = json!({ "key": key });
-        if let Some(seal) = with {
-            body["with"] = seal.name().into();
-        }
+        let body = given(json!({ "key": key, "with": with.map(Seal::name) }));
         client.put(UNSEAL, &body).map(|response| response.body)
     };
 
     let found = keys::parse(text, with.map_or(Kind::Unseal, |seal| Seal::kind_of(seal.key())));
     let verbatim = keys::parse(text, Kind::Passphrase);
     let Some(first_line) = verbatim.first() else {
-        return Err(CliError::Usage(format!("nothing was given for the {PROMPT}")));
+        return Err(CliError::not_given(PROMPT));
     };
 
     // A passphrase may look like a key.

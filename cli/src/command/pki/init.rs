@@ -17,7 +17,7 @@ pub(super) const YEAR_S: i64 = 365 * 86_400;
 const URL_LISTS: [&str; 3] = ["issuing_certificates", "crl_distribution_points", "ocsp_servers"];
 
 /// Arguments of `pki init`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward pki init example.internal\n  keyward pki init example.internal -acme")]
 pub(crate) struct Init {
     #[command(flatten)]

@@ -17,9 +17,10 @@ use super::init::expiry;
 use super::{Mount, texts};
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 
 /// Arguments of `pki issue`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward pki issue web.example.internal www.example.internal -out=tls/")]
 pub(crate) struct Issue {
     #[command(flatten)]
@@ -162,10 +163,8 @@ fn parameters(arguments: &Issue) -> Value {
         body[list] = body[list].as_str().map_or_else(|| name.clone(), |earlier| format!("{earlier},{name}")).into();
     }
 
-    if let Some(ttl) = &arguments.ttl {
-        body["ttl"] = ttl.as_str().into();
-    }
-    body
+    body["ttl"] = json!(arguments.ttl);
+    given(body)
 }
 
 /// The roots for which the chain has only a cross-signed certificate. Clients need them before the old root ends.

@@ -16,7 +16,7 @@ const NEXT_ROOT: &str = "keyward-next-root";
 const END_STEP_S: i64 = 7 * 86_400;
 
 /// Arguments of `pki rotate`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward pki rotate\n  keyward pki rotate -intermediate")]
 pub(crate) struct Rotate {
     #[command(flatten)]

@@ -25,7 +25,7 @@ use crate::terminal::output::{FormatName, Sink};
 const SHORT_SETTING_BYTES: usize = 5;
 
 /// Arguments of `print env`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  eval \"$(keyward print env)\"\n  keyward print env -for=compose > .env\n  \
                         keyward print env -for=github -environment=prod")]
 pub(crate) struct Arguments {
@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
     purpose: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Reader {
     /// `eval` in a POSIX shell, or in direnv's .envrc
     #[value(alias = "direnv")]
@@ -171,7 +171,7 @@ fn credentials<'a>(client: &Client, variables: &'a [Variable]) -> Vec<&'a Variab
 }
 
 fn for_github(session: &mut Session, client: &Client, variables: &[Variable], path: &Path) -> Result<(), CliError> {
-    let unwritable = |error: std::io::Error| CliError::file(path, "cannot write", &error);
+    let unwritable = CliError::unwritable(path);
     let mut file = File::options().append(true).open(path).map_err(unwritable)?;
 
     // The runner logs a command that follows an unfinished line, and compares each line of its log by itself.

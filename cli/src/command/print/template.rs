@@ -1,6 +1,5 @@
 //! `print template`: fills one template with secrets.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,7 +9,7 @@ use crate::error::CliError;
 use crate::terminal::file;
 
 /// Arguments of `print template`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "A template is written as for `keyward agent`:\n  \
                         {{ with secret \"secret/prod/shop\" }}password = {{ .Data.data.DB_PASSWORD }}{{ end }}\n\n\
                         Example:\n  keyward print template app.conf.tpl -out=app.conf")]
@@ -37,5 +36,5 @@ pub(super) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         file::make_output_private()?;
         return session.output.bytes(&text);
     };
-    file::replace(path, |mut file| file.write_all(&text).map_err(|error| CliError::file(path, "cannot write", &error)))
+    file::save(path, &*text)
 }

@@ -1,10 +1,10 @@
 //! A rotation in words.
 
 use keyward_api::rotations::{Rotation, State, Strategy};
-use keyward_model::Timestamp;
 use keyward_model::text::{printable, quoted};
 
 use super::wait::Goal;
+use crate::shared::grants::display::moment;
 
 /// The lines of `rotate status`.
 pub(super) fn status(rotation: &Rotation) -> Vec<String> {
@@ -15,7 +15,7 @@ pub(super) fn status(rotation: &Rotation) -> Vec<String> {
         State::Canary => {
             lines.push(result(rotation, Goal::Canary));
             let until = rotation.canary.as_ref().and_then(|canary| canary.until.as_deref());
-            lines.extend(until.map(|until| format!("the canary lasts at least until {}", time(until))));
+            lines.extend(until.map(|until| format!("the canary lasts at least until {}", moment(until))));
             lines.extend(reports(rotation));
         }
         State::Promoted | State::OverlapDone => {
@@ -38,7 +38,7 @@ pub(super) fn status(rotation: &Rotation) -> Vec<String> {
     }
 
     if rotation.overdue {
-        lines.extend(rotation.deadline.as_deref().map(|deadline| format!("overdue since {}", time(deadline))));
+        lines.extend(rotation.deadline.as_deref().map(|deadline| format!("overdue since {}", moment(deadline))));
     }
     lines
 }
@@ -102,7 +102,7 @@ pub(super) fn activity(rotation: &Rotation) -> String {
              `keyward rotate rollback {} -force -reason=TEXT`",
             rotation.id
         ),
-        Some(cause) => format!("{call}: {cause} (next attempt at {})", time(&pending.next_attempt)),
+        Some(cause) => format!("{call}: {cause} (next attempt at {})", moment(&pending.next_attempt)),
         None => call.to_owned(),
     })
 }
@@ -120,12 +120,6 @@ pub(super) fn reports(rotation: &Rotation) -> Option<String> {
 /// The reasons why a promoted rotation cannot be completed yet.
 pub(super) fn obstacles(rotation: &Rotation) -> Vec<String> {
     users(rotation).into_iter().chain(overlap(rotation)).collect()
-}
-
-/// A time without the fraction of its second.
-pub(super) fn time(text: &str) -> String {
-    let time = Timestamp::parse_rfc3339(text);
-    time.map_or_else(|| printable(text), |time| Timestamp(0).plus_seconds(time.seconds()).rfc3339())
 }
 
 /// The known and possible users of the old version. Empty only if it is certain that there are none.
@@ -149,7 +143,7 @@ fn overlap(rotation: &Rotation) -> Option<String> {
         return None;
     }
     let until = rotation.overlap_until.as_deref()?;
-    Some(format!("the overlap lasts until {}", time(until)))
+    Some(format!("the overlap lasts until {}", moment(until)))
 }
 
 /// A name that means only this rotation in a command.

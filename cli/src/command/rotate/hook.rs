@@ -10,10 +10,28 @@ use crate::error::CliError;
 use crate::shared::webhook::{Webhook, file};
 
 /// The `rotate hook` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Define a hook, or change the given settings of one; a new hook's signing key is shown once
-    Set(Set),
+    #[command(
+        after_help = "Example:\n  keyward rotate hook set billing -url=https://billing.example/rotate -secret='secret/prod/billing/*'"
+    )]
+    Set {
+        #[command(flatten)]
+        name: Name,
+        /// The receiver's URL, which the server's `rotation.hook_destinations` must allow
+        #[arg(long, value_name = "URL")]
+        url: Option<String>,
+        /// A secret that may use the hook, or a prefix that ends with `*`; may be repeated
+        #[arg(long, value_name = "PATH")]
+        secret: Vec<String>,
+        /// PEM file with the only authorities to trust for the receiver
+        #[arg(long, value_name = "FILE")]
+        url_ca_file: Option<String>,
+        /// File with the signing key, or `-` [default: a generated key]
+        #[arg(long, value_name = "FILE")]
+        signing_key_file: Option<String>,
+    },
     /// Show a hook
     Get(Name),
     /// List hooks
@@ -21,59 +39,33 @@ pub(crate) enum Command {
     /// Send a signed test event, without a secret
     Test(Name),
     /// Replace the signing key; calls carry both signatures for a while
-    RotateKey(RotateKey),
+    RotateKey {
+        #[command(flatten)]
+        name: Name,
+        /// How long earlier keys still sign; 0 ends them at once [default: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = seconds)]
+        overlap: Option<u32>,
+        /// File with the new key, or `-` [default: a generated key]
+        #[arg(long, value_name = "FILE")]
+        signing_key_file: Option<String>,
+    },
     /// Delete a hook
     Delete(Name),
 }
 
 /// A hook.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// The hook's name
     #[arg(value_parser = crate::shared::flags::channel_name)]
     name: String,
 }
 
-/// Arguments of `rotate hook set`.
-#[derive(Args, Debug)]
-#[command(
-    after_help = "Example:\n  keyward rotate hook set billing -url=https://billing.example/rotate -secret='secret/prod/billing/*'"
-)]
-pub(crate) struct Set {
-    #[command(flatten)]
-    name: Name,
-    /// The receiver's URL, which the server's `rotation.hook_destinations` must allow
-    #[arg(long, value_name = "URL")]
-    url: Option<String>,
-    /// A secret that may use the hook, or a prefix that ends with `*`; may be repeated
-    #[arg(long, value_name = "PATH")]
-    secret: Vec<String>,
-    /// PEM file with the only authorities to trust for the receiver
-    #[arg(long, value_name = "FILE")]
-    url_ca_file: Option<String>,
-    /// File with the signing key, or `-` [default: a generated key]
-    #[arg(long, value_name = "FILE")]
-    signing_key_file: Option<String>,
-}
-
-/// Arguments of `rotate hook rotate-key`.
-#[derive(Args, Debug)]
-pub(crate) struct RotateKey {
-    #[command(flatten)]
-    name: Name,
-    /// How long earlier keys still sign; 0 ends them at once [default: 7d]
-    #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    overlap: Option<u32>,
-    /// File with the new key, or `-` [default: a generated key]
-    #[arg(long, value_name = "FILE")]
-    signing_key_file: Option<String>,
-}
-
 pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
 
     let response = match command {
-        Command::Set(Set { name, url, secret, url_ca_file, signing_key_file }) => {
+        Command::Set { name, url, secret, url_ca_file, signing_key_file } => {
             let members = json!({
                 "url": url,
                 "secrets": secret,
@@ -82,7 +74,7 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             });
             name.at(&client).post("", members)?
         }
-        Command::RotateKey(RotateKey { name, overlap, signing_key_file }) => {
+        Command::RotateKey { name, overlap, signing_key_file } => {
             let members = json!({ "overlap": overlap, "signing_key": file(signing_key_file.as_deref())? });
             name.at(&client).post("/rotate-key", members)?
         }

@@ -20,7 +20,7 @@ const LATE: u8 = 3;
 const UNKNOWN: u8 = 2;
 
 /// Arguments of `rotate overdue`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Exit code: 0 if nothing is late, 3 if something is, 1 or 2 for an error, such as a store that does not answer."
 )]
@@ -49,9 +49,7 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
     })?;
 
     session.output.progress("");
-    for gap in &gaps {
-        session.output.hint(&format!("warning: {}", printable(gap)));
-    }
+    session.output.warn(&gaps);
 
     // A misspelt name or a missing right must not read as "nothing is late".
     if checked == 0 && gaps.is_empty() {
@@ -80,19 +78,16 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
         return if gaps.is_empty() { Ok(()) } else { Err(CliError::Quiet(UNKNOWN)) };
     }
 
-    let rows: Vec<_> = late
-        .iter()
-        .map(|late| {
-            vec![
-                text_cell(late.owner.as_deref()),
-                printable(&late.path),
-                late.classification.to_string(),
-                late.rotation_status.name().to_owned(),
-                printable(&late.deadline),
-                printable(late.error.as_deref().unwrap_or_default()),
-            ]
-        })
-        .collect();
-    session.output.rows(&document, &["Owner", "Secret", "Class", "Status", "Deadline", "Cause"], &rows)?;
+    let rows = late.iter().map(|late| {
+        vec![
+            text_cell(late.owner.as_deref()),
+            printable(&late.path),
+            late.classification.to_string(),
+            late.rotation_status.name().to_owned(),
+            printable(&late.deadline),
+            printable(late.error.as_deref().unwrap_or_default()),
+        ]
+    });
+    session.output.rows(&document, &["Owner", "Secret", "Class", "Status", "Deadline", "Cause"], rows)?;
     Err(CliError::Quiet(LATE))
 }

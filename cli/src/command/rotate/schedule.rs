@@ -22,7 +22,7 @@ const PATH: &str = "rotations/schedule";
 const NEVER: &str = "never";
 
 /// The `rotate schedule` subcommands.
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 pub(crate) enum Command {
     /// Set the schedule of a secret, key or folder, or change the given settings of it
     Set(Box<Set>),
@@ -38,14 +38,14 @@ pub(crate) enum Command {
 }
 
 /// A secret or folder.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Name {
     /// `mount/path`, `mount/path#KEY` or a URI; a folder ends with a slash
     name: String,
 }
 
 /// Arguments of `rotate schedule set`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward rotate schedule set secret/prod/app#SESSION_SECRET -interval=30d\n  \
                         keyward rotate schedule set secret/prod/ -interval=30d -key=SESSION_SECRET -window='0 2 * * SAT for 4h'\n  \
                         keyward rotate schedule set secret/prod/vendor/ -paused -max-age=90d\n  \
@@ -134,7 +134,7 @@ fn set(session: &mut Session, client: &Client, arguments: &Set) -> Result<(), Cl
     let uri = arguments.name.uri(client)?;
     let response = arguments.force.send(|force| client.put(PATH, &arguments.request(&uri, force)))?;
     let schedule: Schedule = strictly(&response.body)?;
-    session.output.warnings(&json!({ "warnings": schedule.warnings }));
+    session.output.warn(&schedule.warnings);
 
     let mut lines = vec![format!("{}: {}", printable(&schedule.name()), summary(&schedule))];
     for secret in &schedule.rotates {
@@ -186,17 +186,11 @@ fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<
 
     schedules.order_by(|a, b| (&a.path, &a.key).cmp(&(&b.path, &b.key)));
     for found in &schedules {
-        for warning in &found.warnings {
-            session.output.hint(&printable(&format!("warning: {}: {warning}", found.name())));
-        }
+        session.output.warn(found.warnings.iter().map(|warning| format!("{}: {warning}", found.name())));
     }
 
     let row = |found: &Schedule| vec![printable(&found.name()), summary(found), printable(&short_name(&found.set_by))];
-    session.output.rows(
-        &json!(schedules),
-        &["Path", "Schedule", "Set by"],
-        &schedules.iter().map(row).collect::<Vec<_>>(),
-    )
+    session.output.rows(&json!(schedules), &["Path", "Schedule", "Set by"], schedules.iter().map(row))
 }
 
 impl Name {

@@ -9,11 +9,12 @@ use super::start::named;
 use super::{Name, Target, describe, wait};
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::grants::display::moment;
 use crate::shared::responses::all_pages;
 use crate::terminal::text::trim;
 
 /// Arguments of `rotate list`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct List {
     /// Only this mount, folder or secret: a path or a URI
     prefix: Option<String>,
@@ -67,7 +68,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 
         rows.extend(page.rotations.iter().map(|rotation| {
             let to = rotation.to_version.map_or_else(|| "?".to_owned(), |version| version.to_string());
-            let since = rotation.history.last().map_or_else(|| "-".to_owned(), |entry| describe::time(&entry.time));
+            let since = rotation.history.last().map_or_else(|| "-".to_owned(), |entry| moment(&entry.time));
             let state = format!("{}{}", rotation.state.name(), if rotation.overdue { ", overdue" } else { "" });
             let versions = format!("{} → {to}", rotation.from_version);
             vec![printable(&rotation.name()), state, versions, since, printable(&rotation.id)]

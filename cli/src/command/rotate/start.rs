@@ -4,7 +4,6 @@ use clap::Args;
 use keyward_api::SecretData;
 use keyward_api::rotations::{Alphabet, Generator, Hooks, NewValue, Rotation, StartRequest, Strategy, Ticket};
 use keyward_model::secret_uri::Pointer;
-use keyward_model::text::printable;
 use keyward_sdk::Client;
 use serde::de::DeserializeOwned;
 
@@ -18,7 +17,7 @@ use crate::shared::secret::may_be_misread;
 use crate::terminal::input;
 
 /// Arguments of `rotate start`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward rotate start secret/prod/app/api-key -generate -canary=10m\n  keyward rotate start secret/prod/app/db password=-      (other keys stay)\n  keyward rotate start secret/prod/app/db#password -generate -hook=set-password -promote\n  keyward rotate start database/static-roles/app"
 )]
@@ -129,9 +128,7 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
     if let Some(status) = warn_of_copies(session, &client, &answer.rotation.id) {
         answer.rotation.keys = status.keys;
         answer.rotation.concurrent = status.concurrent;
-        for warning in status.warnings.iter().filter(|warning| !answer.rotation.warnings.contains(warning)) {
-            session.output.hint(&printable(&format!("warning: {warning}")));
-        }
+        session.output.warn(status.warnings.iter().filter(|warning| !answer.rotation.warnings.contains(warning)));
     }
 
     let goal = if arguments.promote && arguments.canary.is_none() { Goal::PromotedByServer } else { Goal::Prepared };
@@ -149,9 +146,8 @@ fn warn_of_copies(session: &mut Session, client: &Client, id: &str) -> Option<Ro
     };
 
     let copies = status.as_ref().and_then(|status| status.copies.as_ref());
-    for name in copies.iter().flat_map(|copies| &copies.keys) {
-        session.output.hint(&printable(&format!("warning: {name} has the old value too, and is not changed")));
-    }
+    let names = copies.iter().flat_map(|copies| &copies.keys);
+    session.output.warn(names.map(|name| format!("{name} has the old value too, and is not changed")));
     if status.is_none() || copies.is_some_and(|copies| copies.incomplete) {
         session.output.hint("warning: the search for copies of the old value did not finish, so there may be others");
     }

@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::shared::deadline::Deadline;
 
 /// The conditions of a canary.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Conditions {
     /// Roll back if a higher share of the reported uses fails [default: 0.01]
     #[arg(long, value_name = "SHARE", value_parser = share)]
@@ -22,7 +22,7 @@ pub(crate) struct Conditions {
 }
 
 /// Arguments of `rotate canary`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Canary {
     #[command(flatten)]
     name: Name,
@@ -36,7 +36,7 @@ pub(crate) struct Canary {
 }
 
 /// Arguments of `rotate report`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Report {
     #[command(flatten)]
     name: Name,
@@ -52,7 +52,7 @@ pub(crate) struct Report {
 }
 
 /// Arguments of `rotate promote`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Promote {
     #[command(flatten)]
     name: Name,
@@ -61,7 +61,7 @@ pub(crate) struct Promote {
 }
 
 /// Arguments of the steps that end a rotation.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct End {
     #[command(flatten)]
     name: Name,

@@ -16,7 +16,7 @@ use crate::terminal::output::Format;
 const WAIT_DEFAULT_S: u32 = 120;
 
 /// The flags of every step that may take time.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Wait {
     /// Why; kept with the rotation
     #[arg(long, value_name = "TEXT")]
@@ -76,8 +76,7 @@ pub(super) fn finish(
     let rotation = &answer.rotation;
 
     // A call that ended during the wait may have been done only in part.
-    let later: Vec<_> = rotation.warnings.iter().filter(|warning| !shown.contains(warning)).collect();
-    session.output.warnings(&serde_json::json!({ "warnings": later }));
+    session.output.warn(rotation.warnings.iter().filter(|warning| !shown.contains(warning)));
 
     let progress = goal.progress(rotation);
     if progress == Progress::Done {

@@ -13,7 +13,7 @@ use crate::shared::{grants, secret};
 const EXPECTED: &str = "-use: expected `NAME=mount/path#key`, which names a secret and holds no value";
 
 /// The secrets that the program uses without getting them.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(super) struct UseArguments {
     /// Put a placeholder into NAME, which the server replaces in the program's requests; may be repeated
     #[arg(long = "use", value_name = "NAME=SECRET#KEY")]
@@ -80,12 +80,8 @@ impl UseArguments {
         for used in &mut secrets {
             used.uri = secret::pointer(&client, &used.uri)?.to_string();
             if self.with_grants {
-                let (handle, signer) =
-                    grants::stored_for_use(session, &client, &used.uri, self.purpose.as_deref(), None)?;
-                used.grant = Some(handle);
-                if signer.is_some() {
-                    client = client.with_dpop(signer);
-                }
+                let purpose = self.purpose.as_deref();
+                used.grant = Some(grants::stored_for_use(session, &mut client, &used.uri, purpose, None)?);
             }
         }
 

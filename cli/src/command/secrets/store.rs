@@ -4,16 +4,17 @@ use clap::Args;
 use keyward_api::mounts::{StoreAuth, StoreInfo, StoreState};
 use keyward_api::parse;
 use keyward_model::text::printable;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 use crate::terminal::input;
 use crate::terminal::output::text_cell;
 use crate::terminal::text::trim;
 
 /// The location of an external store and the server's credentials for it.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct StoreFlags {
     /// For `openbao` and `hashicorp`: the URL of the store. For `yaml` and `file`: a path below the directory set in
     /// the server's configuration
@@ -46,7 +47,7 @@ pub(crate) struct StoreFlags {
 }
 
 /// Arguments of `secrets store`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward secrets store legacy                                   (shows its location and health)\n  keyward secrets store -role-id=ID -secret-id=- legacy          (sets new credentials)"
 )]
@@ -68,25 +69,15 @@ impl StoreFlags {
         let in_files = matches!(engine, "yaml" | "file") || (engine.is_empty() && !is_url);
         let location = if in_files { "path" } else { "address" };
 
-        let mut store = Map::new();
-        for (name, value) in [
-            (location, &self.store),
-            ("mount", &self.store_mount),
-            ("namespace", &self.store_namespace),
-            ("auth_mount", &self.store_auth_mount),
-            ("role_id", &self.role_id),
-        ] {
-            if let Some(value) = value {
-                store.insert(name.into(), value.as_str().into());
-            }
-        }
-
-        if let Some(writable) = self.store_writable {
-            store.insert("writable".into(), writable.into());
-        }
-        if let Some(file) = &self.store_ca_cert {
-            store.insert("ca_cert".into(), input::document(file)?.as_str().into());
-        }
+        let mut store = given(json!({
+            location: self.store,
+            "mount": self.store_mount,
+            "namespace": self.store_namespace,
+            "auth_mount": self.store_auth_mount,
+            "role_id": self.role_id,
+            "writable": self.store_writable,
+            "ca_cert": self.store_ca_cert.as_deref().map(input::document).transpose()?.as_deref(),
+        }));
 
         let secret = match (&self.secret_id, &self.token_file) {
             (Some(word), _) if word == "-" => Some(("secret_id", input::secret("secret id")?)),
@@ -104,9 +95,9 @@ impl StoreFlags {
             (None, None) => None,
         };
         if let Some((name, secret)) = secret {
-            store.insert(name.into(), secret.trim().into());
+            store[name] = secret.trim().into();
         }
-        Ok((!store.is_empty()).then_some(Value::Object(store)))
+        Ok((store != json!({})).then_some(store))
     }
 }
 

@@ -30,7 +30,7 @@ const SEAL_KEY: &str = "seal.key";
 const CLUSTER_KEY: &str = "cluster.key";
 
 /// Arguments of `server configure`.
-#[derive(Debug, clap::Args)]
+#[derive(clap::Args)]
 #[command(after_help = "Example, on each first node, and on a replacement at the same address:\n  \
                         keyward server configure keyward.example -nodes=10.0.0.1,10.0.0.2,10.0.0.3 -files=/run/setup\n\
                         On a replica:\n  \
@@ -296,7 +296,7 @@ fn set_aside(file: &Path, present: &str, wanted: &str, overwrite: bool) -> Resul
 
     // The settings may include a password.
     let copy = copy_path(number);
-    files::write_private(&copy, present.as_bytes()).map_err(|error| CliError::file(&copy, "cannot write", &error))?;
+    files::write_private(&copy, present.as_bytes()).map_err(CliError::unwritable(&copy))?;
 
     let only_adds = names.is_empty() && Config::parse(present).is_ok();
     if only_adds {
@@ -381,5 +381,5 @@ fn install(path: &Path, content: &str, reader: Option<&fs::Metadata>) -> Result<
             None => fs::set_permissions(path, fs::Permissions::from_mode(0o644)),
         }
     };
-    write().map_err(|error| CliError::file(path, "cannot write", &error))
+    write().map_err(CliError::unwritable(path))
 }

@@ -103,7 +103,6 @@ fn set_aside(environment: &Environment, token: &Secret<String>) -> Result<String
     let path = environment.token_file().unwrap_or_default();
     let mut names = (1..u32::MAX).map(|number| path.with_extension(format!("old{number}")));
     let copy = names.find(|name| !name.exists()).unwrap_or_default();
-    files::write_private(&copy, token.expose().as_bytes())
-        .map_err(|error| CliError::file(&copy, "cannot write", &error))?;
+    files::write_private(&copy, token.expose().as_bytes()).map_err(CliError::unwritable(&copy))?;
     Ok(format!("The token of your earlier login is now in {}.\n", copy.display()))
 }

@@ -32,7 +32,7 @@ use crate::terminal::program::Program;
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
 
 /// The flags of `vault server`.
-#[derive(Debug, clap::Args)]
+#[derive(clap::Args)]
 #[command(override_usage = "vault server [OPTIONS]")]
 pub(crate) struct Arguments {
     /// A configuration in HCL or JSON, or a directory of .hcl and .json files; may be repeated
@@ -76,7 +76,7 @@ pub(crate) struct Arguments {
 }
 
 /// Flags of `vault server` that are accepted with a warning.
-#[derive(Debug, clap::Args)]
+#[derive(clap::Args)]
 struct WithoutEffect {
     #[arg(long, hide = true)]
     log_file: Option<String>,
@@ -202,8 +202,7 @@ fn prepare(
     running: &Running,
 ) -> Result<String, CliError> {
     if let Some(file) = pid_file.map(Path::new) {
-        fs::write(file, std::process::id().to_string())
-            .map_err(|error| CliError::file(file, "cannot write", &error))?;
+        fs::write(file, std::process::id().to_string()).map_err(CliError::unwritable(file))?;
     }
     let program = environment.program();
     let LocalServer { address, ca, .. } = LocalServer::of(&running.app.config);
@@ -231,9 +230,7 @@ fn prepare(
 
     if let Some(ca) = ca {
         let copy = arguments.dev_tls_cert_dir.as_ref().unwrap_or(&running.app.config.data).join("vault-ca.pem");
-        fs::read(ca)
-            .and_then(|pem| fs::write(&copy, pem))
-            .map_err(|error| CliError::file(&copy, "cannot write", &error))?;
+        fs::read(ca).and_then(|pem| fs::write(&copy, pem)).map_err(CliError::unwritable(&copy))?;
         banner += &format!("    $ export {prefix}_CACERT={}\n", quoted(&copy.display().to_string()));
     }
 

@@ -1,7 +1,6 @@
 //! `tenant delete`. Only a tenant that is gone gives exit code 0.
 
 use clap::Args;
-use keyward_api::status::SealStatus;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error};
 
@@ -11,9 +10,10 @@ use crate::error::CliError;
 use crate::shared::confirm::{Flag, Force, confirm};
 use crate::shared::deadline::{Deadline, NOT_DONE};
 use crate::shared::flags;
+use crate::shared::responses::seal_status;
 
 /// Arguments of `tenant delete`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     name: Name,
@@ -85,14 +85,8 @@ fn poll(client: &Client, name: &str, id: &str) -> Result<Progress, Error> {
         // A new tenant has taken the name.
         Some(_) => Ok(Progress::Gone),
         // A gateway without a backend also responds with 404.
-        None => {
-            let status = client
-                .plain()
-                .get("sys/seal-status", &[])?
-                .map(|response| response.parse::<SealStatus>())
-                .transpose()?;
-            Ok(if status.is_some_and(|status| status.sealed == Some(false)) { Progress::Gone } else { unavailable() })
-        }
+        None if seal_status(&client.plain())?.sealed == Some(false) => Ok(Progress::Gone),
+        None => Ok(unavailable()),
     });
     match progress {
         Err(error) if error.is_transient() => Ok(unavailable()),

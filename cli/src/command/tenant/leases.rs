@@ -11,7 +11,7 @@ use crate::shared::deadline::{Deadline, NOT_DONE};
 use crate::shared::flags;
 
 /// Arguments of `tenant revoke-leases`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     name: Name,

@@ -19,7 +19,7 @@ const USE_A_DATA_KEY: &str =
     "encrypt it on this machine with a data key, as sops does: `keyward write -f MOUNT/datakey/plaintext/KEY`";
 
 /// Arguments of `transit encrypt`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward transit encrypt orders card.json -out=card.enc\n  printf %s \"$NUMBER\" | keyward transit encrypt -context=customer-17 cards"
 )]
@@ -34,7 +34,7 @@ pub(crate) struct Encrypt {
 }
 
 /// Arguments of `transit decrypt`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Decrypt {
     #[command(flatten)]
     key: KeyName,

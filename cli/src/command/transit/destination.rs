@@ -14,7 +14,7 @@ use crate::terminal::file;
 use crate::terminal::output::Output;
 
 /// The flag that names the output.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(super) struct Destination {
     /// Write the result to this file, with the mode 0600, instead of standard output
     #[arg(long, short, value_name = "FILE")]
@@ -56,7 +56,7 @@ impl Destination {
             return write_to(&stream, &bytes, CliError::Output);
         }
 
-        file::replace(path, |file| write_to(file, &bytes, |error| CliError::file(path, "cannot write", &error)))?;
+        file::replace(path, |file| write_to(file, &bytes, CliError::unwritable(path)))?;
         if !output.is_for_person() {
             return output.envelope(&body, &body["data"]);
         }

@@ -19,7 +19,7 @@ use crate::terminal::input;
 use crate::terminal::text::trim;
 
 /// Arguments of `transit import` and `transit import-version`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward transit import transit/keys/releases @key.pem type=ecdsa-p256")]
 pub(crate) struct Import {
     /// The key, as `MOUNT/keys/NAME`

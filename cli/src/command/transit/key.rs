@@ -11,10 +11,11 @@ use super::source;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::error::rule;
+use crate::shared::body::given;
 use crate::terminal::text::trim;
 
 /// The arguments that select a key.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(super) struct KeyName {
     /// The mount of the transit engine
     #[arg(long, value_name = "MOUNT", default_value = "transit")]
@@ -54,7 +55,7 @@ impl KeyName {
 /// Checks that `mount` is a transit engine. A KV mount would store the request, with its plaintext.
 pub(super) fn check_mount(client: &Client, mount: &str, key: &str) -> Result<(), CliError> {
     // An entry for one key shows the mount only on that key's path.
-    let found = match client.plain().get(&format!("{MOUNT_LOOKUP}{mount}/keys/{key}"), &[]) {
+    let found = match client.plain().get_data::<MountInfo>(&format!("{MOUNT_LOOKUP}{mount}/keys/{key}"), &[]) {
         Err(Error::Refused(refusal)) if refusal.status == 403 && refusal.mentions(texts::PREFLIGHT) => {
             let who = refusal.details.advice.as_ref().and_then(|advice| advice.who.as_deref()).unwrap_or("NAME");
             let entry = printable(&format!("{} use {}", quoted(who), quoted(&format!("{mount}/{key}"))));
@@ -67,7 +68,7 @@ pub(super) fn check_mount(client: &Client, mount: &str, key: &str) -> Result<(),
                 )),
             ));
         }
-        found => found?.map(|response| response.parse_data::<MountInfo>()).transpose()?,
+        found => found?,
     };
     match found {
         Some(info) if info.kind != "transit" => Err(CliError::Usage(format!(
@@ -113,11 +114,7 @@ impl Key {
         }
 
         body["context"] = self.context.clone().into();
-        if let Some(members) = body.as_object_mut() {
-            members.retain(|_, value| !value.is_null());
-        }
-
-        self.client.post(&path, &body).map_err(|error| match error {
+        self.client.post(&path, &given(body)).map_err(|error| match error {
             Error::Refused(refusal) => self.explain(refusal, way_out),
             other => other.into(),
         })

@@ -26,7 +26,7 @@ const UNHASHED_BYTES_MAX: usize = 512 << 10;
 const MISMATCH: u8 = 3;
 
 /// Arguments of `transit sign`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward transit sign releases app.tar.gz -out=app.tar.gz.sig")]
 pub(crate) struct Sign {
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(crate) struct Sign {
 }
 
 /// Arguments of `transit verify`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Example:\n  keyward transit verify releases app.tar.gz -signature=app.tar.gz.sig")]
 pub(crate) struct Verify {
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub(crate) struct Verify {
 }
 
 /// The arguments that must be the same to sign and to verify.
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct Message {
     #[command(flatten)]
     key: KeyName,
@@ -73,7 +73,7 @@ struct Message {
     marshaling_algorithm: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 enum Hash {
     Sha1,
     Sha2_224,

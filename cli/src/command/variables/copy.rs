@@ -14,7 +14,7 @@ use crate::shared::variables::Target;
 use crate::shared::variables::pairs::Sides;
 
 /// Arguments of `copy`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward copy dev staging\n  keyward copy -replace staging prod API_URL\n  \
                         keyward copy -dry-run secret/dev/shop secret/dev/wiki")]
 pub(crate) struct Arguments {

@@ -13,7 +13,7 @@ use crate::shared::variables::Target;
 use crate::terminal::text::escaped;
 
 /// Arguments of `destroy`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward destroy -dry-run STRIPE_KEY\n  keyward destroy -version=2 STRIPE_KEY")]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -20,7 +20,7 @@ use crate::terminal::text::escaped;
 const DIFFERENT: u8 = 3;
 
 /// Arguments of `diff`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward diff dev prod\n  keyward diff .env.example prod\n  \
                         keyward diff -names secret/dev/shop secret/prod/shop")]
 pub(crate) struct Arguments {

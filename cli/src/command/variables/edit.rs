@@ -18,7 +18,7 @@ use crate::terminal::input;
 const HEADING: &str = "# keyward: ";
 
 /// Arguments of `edit`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "The editor is $VISUAL, $EDITOR or vi. It must wait, as `code --wait` does.\n\nExample:\n  keyward edit -environment=staging"
 )]

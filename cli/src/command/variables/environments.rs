@@ -27,7 +27,7 @@ const BATCH: usize = 100;
 const PAGE: usize = 1000;
 
 /// Arguments of `environments`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward environments\n  keyward environments -secret='secret/{env}/shop'\n  \
                   keyward environments delete preview")]
 pub(crate) struct Arguments {
@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
     action: Option<Action>,
 }
 
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand)]
 enum Action {
     /// Delete an environment; its history stays
     #[command(after_help = "Example:\n  keyward environments delete preview")]
@@ -48,7 +48,7 @@ enum Action {
 }
 
 /// One environment.
-#[derive(Args, Debug)]
+#[derive(Args)]
 struct One {
     #[command(flatten)]
     target: Target,
@@ -180,8 +180,8 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
         let count = it.variables.map_or_else(|| "-".to_owned(), |count| count.to_string());
         vec![it.name.clone(), escaped(&it.secret).into_owned(), it.state.to_owned(), count]
     };
-    let rows: Vec<_> = environments.iter().map(row).collect();
-    session.output.rows(&json!(environments), &["Environment", "Secret", "State", "Variables"], &rows)
+    let rows = environments.iter().map(row);
+    session.output.rows(&json!(environments), &["Environment", "Secret", "State", "Variables"], rows)
 }
 
 /// The names of the application's secrets, with `{env}`.
@@ -261,8 +261,7 @@ fn list_applications(session: &mut Session) -> Result<(), CliError> {
     let row = |(pattern, names): (&String, &Vec<String>)| {
         vec![escaped(pattern).into_owned(), escaped(&names.join(", ")).into_owned()]
     };
-    let rows: Vec<_> = applications.iter().map(row).collect();
-    session.output.rows(&json!(applications), &["Application", "Environments"], &rows)
+    session.output.rows(&json!(applications), &["Application", "Environments"], applications.iter().map(row))
 }
 
 /// All secrets that the caller may list, or only the deleted ones.
@@ -272,9 +271,7 @@ fn search(session: &mut Session, client: &Client, deleted: bool) -> Result<BTree
     let request = SearchRequest { deleted, limit: Some(PAGE), ..SearchRequest::default() };
     for page in operation::search(client, request) {
         let page = page?;
-        for mount in page.unavailable {
-            session.output.hint(&printable(&format!("warning: {mount} could not be searched")));
-        }
+        session.output.warn(page.unavailable.iter().map(|mount| format!("{mount} could not be searched")));
         paths.extend(page.secrets.into_iter().map(|secret| secret.path));
     }
     Ok(paths)

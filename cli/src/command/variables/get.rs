@@ -18,7 +18,7 @@ use crate::shared::variables::places::Places;
 use crate::terminal::text::escaped;
 
 /// Arguments of `get`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "Examples:\n  keyward get\n  keyward get -environment=staging PORT\n  \
                         keyward get -format=env > .env")]
 pub(crate) struct Arguments {

@@ -18,7 +18,7 @@ use crate::terminal::text::escaped;
 const AUDIT_HINT: &str = "`keyward audit search -variable=PATH#KEY` shows who made each change through Keyward";
 
 /// Arguments of `history`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     target: Target,
@@ -57,8 +57,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         session.output.hint(&format!("No author is stored here: {AUDIT_HINT}"));
     }
 
-    let rows: Vec<_> = changes.iter().map(row).collect();
-    session.output.rows(&json!(changes), &["Variable", "Change", "Version", "Time", "By"], &rows)
+    session.output.rows(&json!(changes), &["Variable", "Change", "Version", "Time", "By"], changes.iter().map(row))
 }
 
 /// Who made the change.

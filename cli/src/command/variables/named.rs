@@ -12,7 +12,7 @@ use crate::shared::kv::update::{self, Changes};
 use crate::shared::variables::Target;
 
 /// Arguments of `undo`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Undo {
     #[command(flatten)]
     target: Target,
@@ -23,7 +23,7 @@ pub(crate) struct Undo {
 }
 
 /// Arguments of `rename`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rename {
     #[command(flatten)]
     target: Target,
@@ -39,7 +39,7 @@ pub(crate) struct Rename {
 }
 
 /// Arguments of `unset`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Unset {
     #[command(flatten)]
     target: Target,

@@ -18,7 +18,7 @@ use crate::shared::variables::Target;
 use crate::terminal::input;
 
 /// Arguments of `set`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward set STRIPE_KEY\n  keyward set -environment=staging PORT=8080 DEBUG=false\n  \
                         keyward set -generate SESSION_KEY\n  keyward set -keep @.env"

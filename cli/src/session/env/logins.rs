@@ -392,7 +392,7 @@ fn save(folder: &Path, list: &[Login]) -> Result<(), CliError> {
 
 pub(super) fn write_list(path: &Path, list: &[impl serde::Serialize]) -> Result<(), CliError> {
     let bytes = serde_json::to_vec(list).map(Zeroizing::new).map_err(io::Error::other);
-    bytes.and_then(|bytes| write_private(path, &bytes)).map_err(|error| CliError::file(path, "cannot write", &error))
+    bytes.and_then(|bytes| write_private(path, &bytes)).map_err(CliError::unwritable(path))
 }
 
 fn sha256(bytes: &[u8]) -> String {

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use keyward_api::status::Health;
 use keyward_backup::changes::files::FOLDER;
 use keyward_backup::destination::{Destination, EXTENSION, Name};
 use keyward_backup::format::{self, BackupError, Summary};
@@ -28,7 +27,7 @@ const MARGIN_BYTES: u64 = 256 << 20;
 const COPY_BYTES: u64 = 8 << 20;
 
 /// The source of the S3 settings.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct Settings {
     /// A server's configuration, for the S3 settings of its [backup] section [default: AWS_ENDPOINT_URL, AWS_REGION,
     /// AWS_ACCESS_KEY_ID and AWS's other variables]
@@ -74,14 +73,7 @@ impl LocalBackup {
     pub(crate) fn local(path: &Path) -> Result<Self, CliError> {
         let name = path.display().to_string();
         if !file::is_stream(path) {
-            return Ok(Self {
-                name,
-                path: path.to_owned(),
-                folder: parent(path),
-                is_newest: false,
-                warnings: Vec::new(),
-                _download: None,
-            });
+            return Ok(Self::new(name, path.to_owned(), parent(path), None));
         }
 
         let failed = |error: io::Error| CliError::file(path, "cannot make a temporary copy of", &error);
@@ -99,7 +91,11 @@ impl LocalBackup {
             check_room(folder.path(), 0)?;
         }
 
-        Ok(Self { name, path, folder: None, is_newest: false, warnings: Vec::new(), _download: Some(folder) })
+        Ok(Self::new(name, path, None, Some(folder)))
+    }
+
+    fn new(name: String, path: PathBuf, folder: Option<Location>, download: Option<TempDir>) -> Self {
+        Self { name, path, folder, is_newest: false, warnings: Vec::new(), _download: download }
     }
 }
 
@@ -232,14 +228,7 @@ impl Settings {
     pub(crate) fn fetch_file(&self, location: &Location, file: &str) -> Result<Option<LocalBackup>, CliError> {
         let name = format!("{location}{file}");
         let Destination::S3(bucket, prefix) = self.open(location)? else {
-            return Ok(Some(LocalBackup {
-                path: PathBuf::from(&name),
-                name,
-                folder: Some(location.clone()),
-                is_newest: false,
-                warnings: Vec::new(),
-                _download: None,
-            }));
+            return Ok(Some(LocalBackup::new(name.clone(), name.into(), Some(location.clone()), None)));
         };
 
         let key = format!("{prefix}{file}");
@@ -250,14 +239,7 @@ impl Settings {
         let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, object.bytes, &mut copy));
         downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
 
-        Ok(Some(LocalBackup {
-            name,
-            path,
-            folder: Some(location.clone()),
-            is_newest: false,
-            warnings: Vec::new(),
-            _download: Some(folder),
-        }))
+        Ok(Some(LocalBackup::new(name, path, Some(location.clone()), Some(folder))))
     }
 
     /// The directory or prefix for the list of destructions that goes with `target`, which `is_alone` requires to be one.
@@ -367,9 +349,7 @@ fn split_object(url: &str) -> Option<(Location, &str)> {
 
 /// The name has the server's time, so that it sorts correctly among scheduled backups.
 fn new_name(client: &Client, destination: &Destination) -> Result<String, CliError> {
-    let codes = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let health =
-        client.get("sys/health", &codes)?.map(|response| response.parse::<Health>()).transpose()?.unwrap_or_default();
+    let health = responses::health(client)?;
     let known = health.cluster_id.as_deref().and_then(Id::from_uuid).zip(health.server_time_utc);
     let (cluster, seconds) = known.ok_or_else(|| {
         CliError::Absent("the server is sealed or not initialised".into(), Some("see `keyward status`".into()))

@@ -23,7 +23,7 @@ const SCHEMES: [(&str, &str, u16); 9] = [
 ];
 
 /// The `-destination` flag.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct DestinationFlag {
     /// Where the secret is used, like https://api.example.com; implies -action=use. Only host and port count
     #[arg(long, value_name = "URL", value_parser = parse)]

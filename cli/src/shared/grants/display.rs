@@ -1,11 +1,11 @@
 //! Formatting of grants for display.
 
-use keyward_model::text::quoted;
+use keyward_model::text::{printable, quoted};
 use keyward_model::{SecretUri, Timestamp};
 
 use super::store::StoredGrant;
 use crate::shared::secret;
-use crate::terminal::output::{duration, text_cell};
+use crate::terminal::output::duration;
 
 /// The word for a grant without a use limit.
 pub(crate) const UNLIMITED: &str = "unlimited";
@@ -21,9 +21,9 @@ pub(crate) fn span(seconds: u64) -> String {
 }
 
 /// Formats a timestamp without fractional seconds.
-pub(crate) fn moment(text: Option<&str>) -> String {
-    let moment = text.and_then(Timestamp::parse_rfc3339);
-    moment.map_or_else(|| text_cell(text), |moment| Timestamp(0).plus_seconds(moment.seconds()).rfc3339())
+pub(crate) fn moment(text: &str) -> String {
+    let moment = Timestamp::parse_rfc3339(text);
+    moment.map_or_else(|| printable(text), |moment| Timestamp(0).plus_seconds(moment.seconds()).rfc3339())
 }
 
 /// Describes the uses and time remaining after a use.
@@ -73,6 +73,6 @@ mod tests {
         ] {
             assert_eq!(remaining(left, max, seconds), text);
         }
-        assert_eq!(moment(Some("2026-12-22T14:10:31.750Z")), "2026-12-22T14:10:31Z");
+        assert_eq!(moment("2026-12-22T14:10:31.750Z"), "2026-12-22T14:10:31Z");
     }
 }

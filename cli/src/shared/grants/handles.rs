@@ -112,7 +112,7 @@ pub(crate) fn show(
     let [grant] = grants else { return show_several(session, handles, response, grants) };
     let mut grant_details = facts(&grant.summary);
     let ttl = grant.ttl_seconds;
-    grant_details.push(("ends", format!("{}, in {}", display::moment(Some(&grant.summary.expires_at)), duration(ttl))));
+    grant_details.push(("ends", format!("{}, in {}", display::moment(&grant.summary.expires_at), duration(ttl))));
     if handles.printed {
         grant_details.push(("handle", grant.handle.expose().to_owned()));
     }
@@ -153,13 +153,12 @@ fn show_several(
             printable(&grant.summary.grant_id),
             name,
             display::uses(grant.summary.max_uses),
-            display::moment(Some(&grant.summary.expires_at)),
+            display::moment(&grant.summary.expires_at),
         ];
         row.extend(handles.printed.then(|| printable(grant.handle.expose())));
         row
     };
-    let rows: Vec<_> = grants.iter().map(row).collect();
-    session.output.rows(&without_handles(handles, response), &headers, &rows)?;
+    session.output.rows(&without_handles(handles, response), &headers, grants.iter().map(row))?;
 
     if session.output.is_for_person() {
         session.output.hint(if grants.iter().any(is_for_use) {

@@ -18,7 +18,7 @@ use crate::shared::secret::may_be_misread;
 use crate::shared::typos;
 
 /// A version to read.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct Get {
     #[command(flatten)]
     pub(crate) name: Name,

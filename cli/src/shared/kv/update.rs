@@ -213,15 +213,6 @@ pub(crate) fn edit(
     Ok(Some(result))
 }
 
-/// The body of a request to `bulk`.
-pub(crate) fn batch(operations: &[Value], force: bool) -> Value {
-    let mut body = json!({ "operations": operations });
-    if force {
-        body["force"] = true.into();
-    }
-    body
-}
-
 /// Those of the keys to remove that the secret lacks, for a caller who cannot list its names.
 pub(crate) fn absent(client: &Client, secret: &SecretPath, changes: &Changes) -> Result<Vec<String>, CliError> {
     if !client.is_keyward()? {
@@ -234,7 +225,7 @@ pub(crate) fn absent(client: &Client, secret: &SecretPath, changes: &Changes) ->
 
 /// Prints the warnings of an operation on `name`, and fails unless it was done.
 pub(crate) fn require_done(session: &mut Session, name: &str, result: &OperationResult) -> Result<(), CliError> {
-    session.output.warnings(&json!({ "warnings": result.warnings }));
+    session.output.warn(&result.warnings);
     check(name, result)
 }
 

@@ -209,7 +209,7 @@ fn by_name(
         // A password may begin or end with a space.
         let password = key.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
         if password.is_empty() {
-            return Err(CliError::Usage(format!("nothing was given for the {secret}")));
+            return Err(CliError::not_given(secret));
         }
         members.insert(secret.into(), password.into());
         (format!("{login}/{caller}"), format!("{login}/{PROBE_USER}"))

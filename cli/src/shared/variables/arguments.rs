@@ -11,7 +11,7 @@ use crate::shared::project::{self, ENVIRONMENT_VARIABLE, Files, LOCAL_FILE, ORIG
 use crate::terminal::output::Sink;
 
 /// The variables, if they are not just the project's.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Default)]
 pub(crate) struct VariableArguments {
     /// A value or mapping on top of the project's, as in keyward.env; may be repeated
     #[arg(long = "override", value_name = "NAME:=VALUE")]

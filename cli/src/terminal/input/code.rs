@@ -40,7 +40,7 @@ pub(crate) fn given_code(argument: &str) -> Result<Hidden, CliError> {
 /// An empty code is not sent, since it would count as a guess.
 fn code(text: &str) -> Result<Hidden, CliError> {
     match pasted(text) {
-        "" => Err(CliError::Usage("nothing was given for the code".into())),
+        "" => Err(CliError::not_given("code")),
         code => Ok(Hidden::new(code)),
     }
 }

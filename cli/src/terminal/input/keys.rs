@@ -31,7 +31,7 @@ pub(crate) fn read(prompt: &str) -> Text {
     }
     let text = super::document("-")?;
     if text.trim().is_empty() {
-        return Err(CliError::Usage(format!("nothing was given for the {prompt}")));
+        return Err(CliError::not_given(prompt));
     }
     Ok(text)
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::results::Results;
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::body::given;
 
 /// The records in one response.
 const PAGE_RECORDS: usize = 500;
@@ -81,10 +82,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
 
 /// Whether the last change of a policy or rule before `until` has no sentence, and nothing since has one.
 fn follows_older_release(client: &Client, until: Option<String>) -> Result<bool, CliError> {
-    let mut query = json!({ "actions": ["administer", "policy_activate"], "skip_status": true });
-    if let Some(until) = until {
-        query["until"] = until.into();
-    }
+    let mut query = given(json!({ "actions": ["administer", "policy_activate"], "skip_status": true, "until": until }));
 
     loop {
         let page: Page = client.post(PATH, &query)?.parse_data()?;
@@ -104,28 +102,20 @@ fn follows_older_release(client: &Client, until: Option<String>) -> Result<bool,
 }
 
 fn query(filter: &Filter) -> Value {
-    let mut query =
-        json!({ "limit": PAGE_RECORDS, "archived": true, "denied": filter.denied, "rights": filter.rights });
-
-    for (name, list) in [("refs", &filter.resources), ("origins", &filter.origins), ("actions", &filter.actions)] {
-        if !list.is_empty() {
-            query[name] = json!(list);
-        }
-    }
-
-    for (name, list) in [("event", &filter.events), ("token_hash", &filter.tokens)] {
-        if let [only] = list.as_slice() {
-            query[name] = json!(only);
-        }
-    }
-
-    for (name, time) in [("since", filter.since), ("until", filter.until)] {
-        if let Some(time) = time.map(Timestamp::rfc3339) {
-            query[name] = time.into();
-        }
-    }
-
-    query
+    let only = |list: &[String]| if let [only] = list { json!(only) } else { Value::Null };
+    given(json!({
+        "limit": PAGE_RECORDS,
+        "archived": true,
+        "denied": filter.denied,
+        "rights": filter.rights,
+        "refs": filter.resources,
+        "origins": filter.origins,
+        "actions": filter.actions,
+        "event": only(&filter.events),
+        "token_hash": only(&filter.tokens),
+        "since": filter.since.map(Timestamp::rfc3339),
+        "until": filter.until.map(Timestamp::rfc3339),
+    }))
 }
 
 /// The server takes only one event and one token.

@@ -13,9 +13,8 @@ pub(super) fn show(session: &mut Session, report: &Report) -> Result<(), CliErro
         serde_json::to_value(report).map_err(|error| CliError::Local(format!("cannot show the report: {error}")))?;
     session.prefer_in_pipes(Format::Json);
 
-    let rows: Vec<_> = report.streams.iter().map(row).collect();
     let titles = ["Stream", "Folder", "First", "Last", "Records", "Checkpoints", "Verdict"];
-    session.output.rows(&document, &titles, &rows)?;
+    session.output.rows(&document, &titles, report.streams.iter().map(row))?;
     for note in report.streams.iter().flat_map(stream_notes).chain(report.dump.iter().flat_map(dump_notes)) {
         session.output.hint(&note);
     }

@@ -174,11 +174,10 @@ pub(super) fn show(session: &mut Session, verdicts: &[Verdict]) -> Result<bool, 
         let cells = [&proof["file"], &record["id"], &record["ts"], &record["event"], &witnesses, &verdict];
         cells.into_iter().map(|value| printable(&cell(value))).collect()
     };
-    let rows: Vec<_> = proofs.iter().map(row).collect();
     session.prefer_in_pipes(Format::Json);
 
     let titles = ["File", "Record", "Time", "Event", "Witnesses", "Verdict"];
-    session.output.rows(&json!({ "ok": ok, "proofs": proofs }), &titles, &rows)?;
+    session.output.rows(&json!({ "ok": ok, "proofs": proofs }), &titles, proofs.iter().map(row))?;
     Ok(ok)
 }
 

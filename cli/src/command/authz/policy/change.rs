@@ -18,7 +18,7 @@ use crate::shared::confirm::{Flag, confirm};
 const AGAIN: &str = "run the command again to see the current effect of the change";
 
 /// A file to check.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     override_usage = "keyward authz policy check [OPTIONS] [NAME] <FILE>",
     after_help = "FILE may be `-` for standard input. NAME defaults to the file's name.\n\n\
@@ -33,7 +33,7 @@ pub(crate) struct Check {
 }
 
 /// Flags that skip confirmations.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Consent {
     /// Skip the confirmation
     #[arg(long)]
@@ -44,7 +44,7 @@ pub(crate) struct Consent {
 }
 
 /// A document to write.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward authz policy write payments.json           (as the document `payments`)\n  keyward authz policy rollback                      (undoes it)"
 )]
@@ -67,7 +67,7 @@ pub(crate) struct Write {
 }
 
 /// Arguments of `authz policy delete`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Delete {
     #[command(flatten)]
     consent: Consent,
@@ -79,7 +79,7 @@ pub(crate) struct Delete {
 }
 
 /// A draft.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Activate {
     #[command(flatten)]
     consent: Consent,
@@ -88,7 +88,7 @@ pub(crate) struct Activate {
 }
 
 /// Arguments of `authz policy rollback`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Rollback {
     #[command(flatten)]
     consent: Consent,
@@ -218,6 +218,8 @@ fn show_rollback(session: &mut Session, to: Option<&str>) -> Result<Option<Strin
     Ok(Some(undone.active))
 }
 
+/// A change that needs an approval is submitted, or activated if the same command has submitted it before and it is
+/// approved. Fails until the change is in force, so that no script goes on as if it were.
 fn apply(
     session: &mut Session,
     client: &Client,
@@ -226,28 +228,16 @@ fn apply(
     content: &Content,
     validated: &Response,
 ) -> Result<(), CliError> {
-    if validated.parse::<Validation>()?.approvals_needed > 0 {
-        return apply_with_approval(session, client, given, reason, content, validated);
+    if validated.parse::<Validation>()?.approvals_needed == 0 {
+        let force = consent(given, validated)?;
+        let id = propose(client, content, validated)?;
+        let response = start(client, &id, force, AGAIN).inspect_err(|_| {
+            // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
+            client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
+        })?;
+        return print_active_version(session, &response);
     }
-    let force = consent(given, validated)?;
-    let id = propose(client, content, validated)?;
-    let response = start(client, &id, force, AGAIN).inspect_err(|_| {
-        // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
-        client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
-    })?;
-    print_active_version(session, &response)
-}
 
-/// Submits the change, or activates it if the same command has submitted it before and it is approved. Fails until the
-/// change is in force, so that no script goes on as if it were.
-fn apply_with_approval(
-    session: &mut Session,
-    client: &Client,
-    given: &Consent,
-    reason: Option<&str>,
-    content: &Content,
-    validated: &Response,
-) -> Result<(), CliError> {
     let earlier = draft::find_own(client, content, &validated.parse()?)?;
     let id = match earlier.as_ref().filter(|found| !found.id.is_empty()).map(|found| (found, &found.id)) {
         Some((found, id)) if found.state == "approved" => {

@@ -15,15 +15,8 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses::find;
 
-/// A draft.
-#[derive(Args, Debug)]
-pub(crate) struct Named {
-    /// Its id (`pd_…`)
-    id: String,
-}
-
 /// Arguments of `authz policy edit`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(
     override_usage = "keyward authz policy edit [OPTIONS] <ID> [[NAME] FILE]",
     after_help = "FILE replaces or adds the document NAME, which defaults to the file's name.\n\
@@ -40,7 +33,7 @@ pub(crate) struct Edit {
 }
 
 /// Arguments of `authz policy submit`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Submit {
     /// Reason to show to the approvers
     #[arg(long, value_name = "TEXT")]
@@ -50,7 +43,7 @@ pub(crate) struct Submit {
 }
 
 /// Arguments of `authz policy shadow`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(after_help = "One draft is in shadow mode at a time, until it is activated or withdrawn.\n\
                         `keyward report denied -shadow` lists what it would refuse.")]
 pub(crate) struct Shadow {
@@ -62,8 +55,8 @@ pub(crate) struct Shadow {
 }
 
 /// `authz policy show`.
-pub(super) fn show(session: &mut Session, arguments: &Named) -> Result<(), CliError> {
-    let body = get(&session.client()?.plain(), &arguments.id)?.body;
+pub(super) fn show(session: &mut Session, id: &str) -> Result<(), CliError> {
+    let body = get(&session.client()?.plain(), id)?.body;
     let draft: Draft = parse(&body)?;
     let line = |value: &Value| value.as_str().map(|text| printable(text).replace('\n', " "));
     let members = ["id", "state", "by", "created", "base_version", "reason", "content_sha256", "version"];
@@ -160,8 +153,7 @@ pub(super) fn shadow(session: &mut Session, arguments: &Shadow) -> Result<(), Cl
 }
 
 /// `authz policy withdraw`.
-pub(super) fn withdraw(session: &mut Session, arguments: &Named) -> Result<(), CliError> {
-    let id = &arguments.id;
+pub(super) fn withdraw(session: &mut Session, id: &str) -> Result<(), CliError> {
     let client = session.client()?.plain();
     open(&client, id)?;
     client.post(&format!("policies/drafts/{id}/withdraw"), &json!({}))?;

@@ -9,7 +9,7 @@ use crate::command::Session;
 use crate::error::CliError;
 
 /// Arguments of `authz policy replay`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct Arguments {
     /// The number of days to replay, 1 to 7 [default: 7]
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u8).range(1..=7))]

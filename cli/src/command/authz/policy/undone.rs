@@ -27,7 +27,7 @@ struct Texts {
 
 /// Compares the active version with `to`, or else with the previous one. `None` if there is no such version.
 pub(super) fn describe(client: &Client, to: Option<&str>) -> Result<Option<Undone>, CliError> {
-    let versions = get(client, "policies/versions")?;
+    let versions = client.get_body("policies/versions", &[])?;
     let Some(active) = versions["versions"][0]["version"].as_str().and_then(number) else { return Ok(None) };
 
     let (to, heading) = match to {
@@ -58,7 +58,7 @@ pub(super) fn describe(client: &Client, to: Option<&str>) -> Result<Option<Undon
 fn last_change(client: &Client, active: u64) -> Result<Option<(u64, String)>, CliError> {
     let mut last = active;
     while last > 0 {
-        let version = get(client, &format!("policies/versions/pv_{last}"))?;
+        let version = client.get_body(&format!("policies/versions/pv_{last}"), &[])?;
         let changes = version["changes"].as_array().ok_or_else(|| CliError::missing_field("changes"))?;
         let is_of_rules = |change: &Value| ["before", "after"].iter().any(|side| rule(change, side).is_some());
         last = match version["from"].as_str().and_then(number).filter(|to| *to < last) {
@@ -85,7 +85,7 @@ fn rule(change: &Value, side: &str) -> Option<String> {
 fn changed_documents(client: &Client, active: u64, to: u64) -> Result<BTreeMap<String, Texts>, CliError> {
     let mut documents = BTreeMap::new();
     for number in (to + 1..=active).rev() {
-        let version = get(client, &format!("policies/versions/pv_{number}"))?;
+        let version = client.get_body(&format!("policies/versions/pv_{number}"), &[])?;
         for change in version["changes"].as_array().ok_or_else(|| CliError::missing_field("changes"))? {
             let text = |side: &str| rule(change, side);
             let name = change["name"].as_str().unwrap_or_default().to_owned();
@@ -110,8 +110,4 @@ fn change(name: &str, texts: &Texts) -> String {
 
 fn number(version: &str) -> Option<u64> {
     version.strip_prefix("pv_")?.parse().ok()
-}
-
-fn get(client: &Client, path: &str) -> Result<Value, CliError> {
-    Ok(client.get_body(path, &[])?)
 }

@@ -15,7 +15,7 @@ use crate::shared::secret;
 use crate::terminal::input;
 
 /// The flag for a file of test cases.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct TestFile {
     /// A JSON list of decisions that must hold after the change
     #[arg(long, value_name = "FILE")]

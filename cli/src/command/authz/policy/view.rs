@@ -13,7 +13,7 @@ use crate::shared::responses::find;
 use crate::terminal::output::cell;
 
 /// Arguments of `authz policy list`.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub(crate) struct List {
     /// List the drafts awaiting activation
     #[arg(long)]
@@ -21,13 +21,6 @@ pub(crate) struct List {
     /// List past versions, for `rollback`
     #[arg(long, conflicts_with = "drafts")]
     history: bool,
-}
-
-/// A document.
-#[derive(Args, Debug)]
-pub(crate) struct Read {
-    /// Its name
-    name: String,
 }
 
 /// `authz policy list`.
@@ -77,8 +70,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 }
 
 /// `authz policy read`.
-pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliError> {
-    let name = &arguments.name;
+pub(super) fn read(session: &mut Session, name: &str) -> Result<(), CliError> {
     let absent = || {
         let hint = "list them: `keyward authz policy list`; ACL policies: `keyward policy list`";
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))

@@ -18,7 +18,7 @@ use crate::terminal::input;
 const SOURCES: [&str; 6] = ["auto", "environment", "file", "web_identity", "container", "instance_role"];
 
 /// Access to the key of Vault's `seal` block.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(next_help_heading = "For a cloud's seal or a static one")]
 pub(super) struct Access {
     /// The source of credentials; `auto` uses the cloud's usual variables, and only `instance_role` the machine's identity

@@ -22,7 +22,7 @@ use crate::terminal::text::trim;
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The server of a transit seal, as in the `seal "transit"` of Vault's configuration.
-#[derive(Args, Debug)]
+#[derive(Args)]
 #[command(next_help_heading = "For a transit seal")]
 pub(super) struct Transit {
     /// The address of the transit server

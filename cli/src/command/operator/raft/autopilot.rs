@@ -12,7 +12,7 @@ use crate::terminal::output::cell;
 const CONFIGURATION: &str = "sys/storage/raft/autopilot/configuration";
 
 /// Subcommands of `operator raft autopilot`.
-#[derive(clap::Subcommand, Debug)]
+#[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Show when new nodes get their vote and dead ones are removed
     GetConfig,
@@ -23,7 +23,7 @@ pub(crate) enum Command {
 }
 
 /// Arguments of `set-config`.
-#[derive(clap::Args, Debug, Serialize)]
+#[derive(clap::Args, Serialize)]
 pub(crate) struct Changes {
     /// Remove dead nodes for good; needs -min-quorum
     #[arg(long, value_name = "BOOL")]
@@ -59,8 +59,8 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::GetConfig => {
             let data = read(CONFIGURATION)?;
-            let rows: Vec<_> = fields(&data).map(|(name, value)| vec![title(name), cell(value)]).collect();
-            session.output.rows(&data, &["Key", "Value"], &rows)
+            let rows = fields(&data).map(|(name, value)| vec![title(name), cell(value)]);
+            session.output.rows(&data, &["Key", "Value"], rows)
         }
         Command::State => {
             let mut data = read("sys/storage/raft/autopilot/state")?;

@@ -15,7 +15,7 @@ const RESTART_WAIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `operator raft join`.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args)]
 pub(crate) struct Join {
     /// The API address of a member [default: those of the node's `retry_join`]
     #[arg(value_name = "URL")]
