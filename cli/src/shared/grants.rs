@@ -50,7 +50,7 @@ pub(crate) fn stored_for_use(
         CliError::Absent(format!("no grant for using `{name}` is stored; nothing was sent"), Some(hint))
     })?;
     if let Some(signer) = grant.sender()? {
-        *client = client.with_dpop(Some(signer));
+        *client = client.clone().with_dpop(Some(signer));
     }
     Ok(grant.handle)
 }

@@ -67,7 +67,7 @@ fn print_all(session: &mut Session, target: &Target) -> Result<(), CliError> {
         return session.output.document(&Value::Object(values(&mut project)?));
     }
 
-    let mut rows = Vec::new();
+    let mut rows: Vec<Vec<String>> = Vec::new();
     for (name, change) in project.stored()? {
         let time = change.as_ref().map(|it| if it.exact { it.time.clone() } else { format!("{} or earlier", it.time) });
         let by = change.as_ref().map(author);
