@@ -44,7 +44,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Erasure) -> Result<(), CliE
 
     for version in &report.versions {
         session.output.print_status(&printable(&heading(version)))?;
-        session.output.rows(&data, &["Place", "Holds It", "Until"], &places(version))?;
+        session.output.rows(&data, &["Place", "Holds It", "Until"], places(version))?;
         session.output.print_status(&format!("{}\n", printable(&conclusion(version))))?;
     }
 

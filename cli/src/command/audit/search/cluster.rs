@@ -65,7 +65,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
         query["after"] = next.into();
     }
 
-    if filter.rights && follows_older_release(&client, oldest)? {
+    if filter.rights && follows_older_release(&client, oldest.as_deref())? {
         notes.insert("an earlier release described no changes: search its time with -action=administer".to_owned());
     }
 
@@ -81,7 +81,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
 }
 
 /// Whether the last change of a policy or rule before `until` has no sentence, and nothing since has one.
-fn follows_older_release(client: &Client, until: Option<String>) -> Result<bool, CliError> {
+fn follows_older_release(client: &Client, until: Option<&str>) -> Result<bool, CliError> {
     let mut query = given(json!({ "actions": ["administer", "policy_activate"], "skip_status": true, "until": until }));
 
     loop {
