@@ -8,13 +8,12 @@ use std::sync::atomic::Ordering;
 
 use keyward_model::Table;
 use keyward_node::config::{Config, Restrictions};
-use keyward_state::Draft;
 use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
-use crate::rows::Records;
 use crate::runtime::worker::Worker;
 
 /// The key of the row in the table of the configuration.
@@ -70,7 +69,8 @@ impl ClusterSettings {
         if after == before {
             return Ok(());
         }
-        Records::new(Table::Config).put(draft, KEY, &after)
+        let body = serde_json::to_vec(&after).map_err(Refusal::internal)?;
+        Ok(draft.put(Table::Config, KEY, Columns::default(), &body)?)
     }
 
     /// Takes the settings of a running member, which may become those of the cluster.

@@ -3,12 +3,11 @@
 use keyward_crypto::{CryptoError, EpochState, Keyring};
 use keyward_model::{Table, Timestamp};
 use keyward_state::error::storage;
-use keyward_state::{Draft, seal};
+use keyward_state::{Columns, Draft, seal};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
-use crate::rows::Records;
 use crate::runtime::app::App;
 
 /// Row of [`Table::Config`] with the settings.
@@ -73,7 +72,8 @@ impl Settings {
     /// # Errors
     /// The row cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        Records::new(Table::Config).put(draft, SETTINGS, self)
+        let body = serde_json::to_vec(self).map_err(Refusal::internal)?;
+        Ok(draft.put(Table::Config, SETTINGS, Columns::default(), &body)?)
     }
 
     /// Whether `keyring` is to be rotated now.

@@ -4,14 +4,13 @@
 //! The server from which the data came may still be running, and this view of other systems may be out of date.
 
 use keyward_model::{Table, Timestamp};
-use keyward_state::Draft;
 use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
-use crate::rows::Records;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -111,7 +110,8 @@ impl Pause {
     /// # Errors
     /// The row before it cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        Records::new(Table::Config).put(draft, PAUSE_KEY, self)
+        let body = serde_json::to_vec(self).map_err(Refusal::internal)?;
+        Ok(draft.put(Table::Config, PAUSE_KEY, Columns::default(), &body)?)
     }
 
     /// Ends it, if there is one.
@@ -154,6 +154,7 @@ impl Restored {
     /// # Errors
     /// The row before it cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        Records::new(Table::Config).put(draft, KEY, self)
+        let body = serde_json::to_vec(self).map_err(Refusal::internal)?;
+        Ok(draft.put(Table::Config, KEY, Columns::default(), &body)?)
     }
 }
