@@ -480,7 +480,8 @@ it('names the later change that a staged version would undo', async () => {
   await page.getByRole('dialog').locator('button[value=yes]').click();
   assert.match(await page.locator('.form-error .notice').innerText(), /undoes the later change of `?B`?:/);
   assert.deepEqual(await stored('staged'), { A: 'old', B: 'colleague' });
-  await ann.submit('Force it');
+  await ann.button('Force it').click();
+  await page.getByText('Version 2 is now current.').first().waitFor();
   assert.deepEqual(await stored('staged'), { A: 'new', B: 'old' });
 });
 
