@@ -239,6 +239,9 @@ impl<'a> Tenant<'a> {
         self.admin.post("sys/leases/revoke", &json!({ "lease_id": session["lease_id"], "sync": true }));
         for caller in &self.callers {
             assert_eq!(self.targets[0].request(&caller.api).0, 200, "{} was blocked with another", caller.name);
+            // If the denials have lasted long enough, they have ended its earlier database accounts.
+            let account = self.targets.iter().find(|it| it.engine.kind == "database" && it.action == "issue_lease");
+            assert_eq!(account.unwrap().request(&caller.api).0, 200, "{} gets no account", caller.name);
             let mut latest = Some(self.admin.post("sys/incidents", &json!({ "principal": caller.principal() })));
             let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
             let mut last = Value::Null;
