@@ -42,7 +42,11 @@ def a_person_is_followed_to_her_new_address(team):
     namesake.sign_on(line, sub="2003", email="sue@acme.example", groups=["staff"]).succeeded()
     namesake.attempt(read).refused("may do nothing")
 
-    team.at_work("olga").run("keyward offboard -yes sue").shows("secret/staging/shop")
+    olga = team.at_work("olga")
+    incident = olga.run("keyward offboard -yes sue").shows("secret/staging/shop").find(r"inc_\w+")
+    # `doctor` warns of an incident that stays open.
+    olga.paste(f"keyward incident confirm -reason='only staging' {incident} secret/staging/shop")
+    olga.paste(f"keyward incident close {incident}").shows("closed by olga")
     sue.attempt(read).refused("revoked")
     sue.sign_on(line, **new_account).refused("login .* was refused")
 
