@@ -63,7 +63,7 @@ def a_blocked_person_is_told_so_after_the_code(team):
     zoe.accept(olga.run("keyward people add zoe"))
     zoe.set_up_phone()
 
-    olga.run("keyward offboard -yes zoe")
+    olga.paste(olga.run("keyward offboard -yes zoe").advice("keyward incident close"))
     login = zoe.attempt("keyward login").refused("cannot log in")
     assert login.prompts == ["password", "code"], login
 
