@@ -348,7 +348,7 @@ fn close_environment(name: &str, known: &BTreeSet<String>) -> Option<String> {
         Some(_) => start(&new).is_some_and(|new| start(&other) == Some(new)),
         None => !suggestion("", &new, [&other]).is_empty(),
     };
-    known.iter().find(|other| is_close(word(other))).cloned()
+    known.iter().filter(|other| is_close(word(other))).min_by_key(|other| strsim::osa_distance(name, other)).cloned()
 }
 
 /// Reads no value. A caller who may not know gets `false`.
