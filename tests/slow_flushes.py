@@ -40,7 +40,8 @@ def intercept_flushes() -> int:
 def delay_flushes(listener: int, seconds: float) -> None:
     """Lets each flush continue after the delay, until the command has ended."""
     waiting: deque[tuple[float, bytes]] = deque()
-    command = os.pidfd_open(os.getppid())
+    # Some builds of Python lack `os.pidfd_open`. Its number is the same on x86 and Arm.
+    command = ctypes.CDLL(None).syscall(434, os.getppid(), 0)
     while True:
         timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
         ready, _, _ = select.select([listener, command], [], [], timeout)
