@@ -17,7 +17,7 @@ pub(super) struct Parsed {
     pub(super) written_paths: Vec<PathBuf>,
 }
 
-/// What the check of a template collects for [`Parsed`].
+/// The names and string literals in a template, collected for [`Parsed`].
 #[derive(Default)]
 struct Names {
     literals: BTreeSet<String>,
