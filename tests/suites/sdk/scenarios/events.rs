@@ -71,7 +71,9 @@ pub(super) fn access_entries(world: &mut World) {
 
     let role_id = text(&world.get("auth/approle/role/shop/role-id")["data"]["role_id"]);
     let secret_id = text(&world.post("auth/approle/role/shop/secret-id", &json!({}))["data"]["secret_id"]);
-    let mut app = world.open(&[("KEYWARD_ROLE_ID", role_id), ("KEYWARD_SECRET_ID", secret_id)], impatient());
+    // With several nodes, a failed read moves the stream, and a resumed stream purges after any change of the rules.
+    let one_node = ("KEYWARD_ADDR", world.proxy.urls[0].clone());
+    let mut app = world.open(&[("KEYWARD_ROLE_ID", role_id), ("KEYWARD_SECRET_ID", secret_id), one_node], impatient());
 
     for (verb, who) in [("allow", "wiki"), ("remove", "wiki"), ("allow", "shop")] {
         world.await_events(&mut app);
