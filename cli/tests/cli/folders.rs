@@ -75,6 +75,20 @@ fn a_search_takes_a_name_with_its_mount() {
 }
 
 #[test]
+fn a_search_that_misses_a_store_prints_the_rest_and_fails() {
+    let fixture = Fixture::start();
+    assert_eq!(fixture.run("environments").expect(0).err, "");
+
+    fixture.out("policy delete store");
+    for line in ["kv search -key=VENDOR", "environments"] {
+        let run = fixture.run(line).expect(2);
+        assert!(run.out.contains("secret/") && run.err.contains("vault/ could not be searched"), "{line}: {}", run.err);
+    }
+    assert!(!fixture.run("kv search nothing").expect(2).err.contains("nothing found"));
+    fixture.out("kv search -key=VENDOR secret/");
+}
+
+#[test]
 fn a_move_back_gets_a_true_reason_and_no_advice_to_repeat_it() {
     let fixture = Fixture::start();
     for mount in MOUNTS {

@@ -13,6 +13,8 @@ use crate::error::CliError;
 use crate::shared::kv::operation;
 use crate::shared::members::print_notes;
 
+const PATHS_PER_REQUEST: usize = 1000;
+
 pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let is_text = session.output.is_for_person();
@@ -46,29 +48,25 @@ fn is_caller(refusal: &Refusal, who: &str) -> bool {
 
 /// The directory reveals everybody's access, so this asks only what any token may ask about itself.
 fn show_own(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let mut rows = Vec::new();
-    for page in operation::search(client, SearchRequest::default()) {
-        let page = page?;
-        for mount in &page.unavailable {
-            session.output.hint(&format!("{} could not be searched", printable(mount)));
-        }
+    let found = operation::search_all(&mut session.output, client, SearchRequest::default())?;
+    // A URI implies a mount without a slash in its name.
+    let versioned = found.secrets.iter().filter(|it| it.uri.as_ref().is_some_and(|uri| uri.contains("+kv2://")));
+    let paths: Vec<_> = versioned.map(|secret| secret.path.replacen('/', "/data/", 1)).collect();
 
-        // A URI implies a mount without a slash in its name.
-        let versioned = page.secrets.iter().filter(|it| it.uri.as_ref().is_some_and(|uri| uri.contains("+kv2://")));
-        let paths: Vec<_> = versioned.map(|secret| secret.path.replacen('/', "/data/", 1)).collect();
-        if !paths.is_empty() {
-            let mut rights: BTreeMap<String, Vec<String>> =
-                client.post("sys/capabilities-self", &json!({ "paths": paths }))?.parse_data()?;
-            for path in paths {
-                let access = rights.remove(&path).unwrap_or_default().join(", ");
-                rows.push(vec![printable(&path.replacen("/data/", "/", 1)), printable(&access)]);
-            }
+    let mut rows = Vec::new();
+    for paths in paths.chunks(PATHS_PER_REQUEST) {
+        let mut rights: BTreeMap<String, Vec<String>> =
+            client.post("sys/capabilities-self", &json!({ "paths": paths }))?.parse_data()?;
+        for path in paths {
+            let access = rights.remove(path).unwrap_or_default().join(", ");
+            rows.push(vec![printable(&path.replacen("/data/", "/", 1)), printable(&access)]);
         }
     }
 
     rows.sort_unstable();
     session.output.hint("only versioned secrets that you may list are shown; an administrator sees all your access");
-    session.output.rows(&json!(rows), &["Secret", "Access"], &rows)
+    session.output.rows(&json!(rows), &["Secret", "Access"], &rows)?;
+    operation::ensure_complete(&found)
 }
 
 fn row(right: &Right) -> Vec<String> {

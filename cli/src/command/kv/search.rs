@@ -2,7 +2,6 @@
 
 use clap::Args;
 use keyward_api::bulk::SearchRequest;
-use keyward_model::text::printable;
 use keyward_sdk::Client;
 
 use crate::command::Session;
@@ -43,9 +42,9 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         ));
     }
 
-    let mut paths = find(session, &client, query.clone())?;
+    let mut found = operation::search_all(&mut session.output, &client, query.clone())?;
     // A word is compared with the path below the mount, so one that begins with a mount finds nothing.
-    if paths.is_empty()
+    if found.secrets.is_empty()
         && query.prefix.is_none()
         && let Some(word) = query.name.take()
         && begins_with_mount(&client, &word)
@@ -53,17 +52,20 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         let (folder, start) = word.rsplit_once('/').unwrap_or((&word, ""));
         query.prefix = Some(secret::folder_at(&client, folder)?);
         query.name = (!start.is_empty()).then(|| start.to_owned());
-        paths = find(session, &client, query)?;
-        paths.retain(|path| path.starts_with(&word));
+        found = operation::search_all(&mut session.output, &client, query)?;
+        found.secrets.retain(|secret| secret.path.starts_with(&word));
     }
 
-    if paths.is_empty() {
+    if found.secrets.is_empty() {
+        operation::ensure_complete(&found)?;
         let hint = arguments.key.is_none().then(|| "-key=NAME finds a variable inside secrets".to_owned());
         return Err(CliError::Absent("nothing found that you may list".into(), hint));
     }
 
+    let mut paths: Vec<_> = found.secrets.drain(..).map(|secret| secret.path).collect();
     paths.sort_unstable();
-    session.output.names("Secrets", &paths)
+    session.output.names("Secrets", &paths)?;
+    operation::ensure_complete(&found)
 }
 
 /// Whether the first segment is a KV mount. Unlike the lookup of a name, the list leaves no denial in the audit log.
@@ -71,21 +73,4 @@ fn begins_with_mount(client: &Client, word: &str) -> bool {
     let Ok(Some(mounts)) = client.plain().get("sys/internal/ui/mounts", &[]) else { return false };
     let first = word.split('/').next().unwrap_or_default();
     mounts.body["data"]["secret"][format!("{first}/")]["type"] == "kv"
-}
-
-/// The paths on all pages of a search.
-fn find(session: &mut Session, client: &Client, query: SearchRequest) -> Result<Vec<String>, CliError> {
-    let mut paths = Vec::new();
-    for page in operation::search(client, query) {
-        let page = page?;
-        paths.extend(page.secrets.into_iter().map(|found| found.path));
-        for mount in &page.unavailable {
-            let why = "its store is not responding, or it is limited to other regions";
-            session.output.hint(&format!("{} could not be searched: {why}", printable(mount)));
-        }
-        session.output.progress(&format!("{} found", paths.len()));
-    }
-
-    session.output.progress("");
-    Ok(paths)
 }

@@ -23,8 +23,6 @@ use crate::terminal::text::escaped;
 
 /// The secrets that one request asks about.
 const BATCH: usize = 100;
-/// The secrets on one page of a search.
-const PAGE: usize = 1000;
 
 /// Arguments of `environments`.
 #[derive(Args)]
@@ -235,11 +233,21 @@ pub(super) fn with_same_value(client: &Client, secret: &str, key: &str) -> Vec<S
 
 fn list_applications(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let deleted = search(session, &client, true)?;
+    operation::require_keyward(&client)?;
+    let mut search = |deleted| {
+        let request = SearchRequest { deleted, ..SearchRequest::default() };
+        operation::search_all(&mut session.output, &client, request)
+    };
+    // No other store can be searched for deleted secrets, so this search is not expected to be complete.
+    let (deleted, found) = (search(true)?, search(false)?);
+    let mut paths: BTreeSet<_> = found.secrets.iter().map(|secret| &secret.path).collect();
+    for secret in &deleted.secrets {
+        paths.remove(&secret.path);
+    }
 
     let mut applications = BTreeMap::<String, Vec<String>>::new();
     let mut others = Vec::new();
-    for path in search(session, &client, false)?.difference(&deleted) {
+    for path in paths {
         match split(path) {
             Some((before, name, after)) => {
                 applications.entry([before, after].join(ENVIRONMENT_MARK)).or_default().push(name.to_owned());
@@ -261,18 +269,6 @@ fn list_applications(session: &mut Session) -> Result<(), CliError> {
     let row = |(pattern, names): (&String, &Vec<String>)| {
         vec![escaped(pattern).into_owned(), escaped(&names.join(", ")).into_owned()]
     };
-    session.output.rows(&json!(applications), &["Application", "Environments"], applications.iter().map(row))
-}
-
-/// All secrets that the caller may list, or only the deleted ones.
-fn search(session: &mut Session, client: &Client, deleted: bool) -> Result<BTreeSet<String>, CliError> {
-    operation::require_keyward(client)?;
-    let mut paths = BTreeSet::new();
-    let request = SearchRequest { deleted, limit: Some(PAGE), ..SearchRequest::default() };
-    for page in operation::search(client, request) {
-        let page = page?;
-        session.output.warn(page.unavailable.iter().map(|mount| format!("{mount} could not be searched")));
-        paths.extend(page.secrets.into_iter().map(|secret| secret.path));
-    }
-    Ok(paths)
+    session.output.rows(&json!(applications), &["Application", "Environments"], applications.iter().map(row))?;
+    operation::ensure_complete(&found)
 }

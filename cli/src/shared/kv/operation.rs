@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use keyward_api::bulk::{OperationResult, SearchPage, SearchRequest};
 use keyward_api::parse;
 use keyward_api::variables::Existing;
+use keyward_model::text::printable;
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Error};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::CliError;
+use crate::terminal::output::Output;
 
 /// The code of a secret that does not exist.
 pub(crate) const NOT_FOUND: &str = "SECRET_NOT_FOUND";
@@ -161,6 +163,28 @@ pub(crate) fn search(client: &Client, first: SearchRequest) -> impl Iterator<Ite
         }
         Some(page)
     })
+}
+
+/// All pages of a search as one.
+pub(crate) fn search_all(output: &mut Output, client: &Client, request: SearchRequest) -> Result<SearchPage, Error> {
+    let mut all = SearchPage::default();
+    for page in search(client, request) {
+        let page = page?;
+        all.secrets.extend(page.secrets);
+        all.unavailable.extend(page.unavailable);
+        output.progress(&format!("{} found", all.secrets.len()));
+    }
+    output.progress("");
+    Ok(all)
+}
+
+/// A script must not take a part of the secrets for all of them.
+pub(crate) fn ensure_complete(found: &SearchPage) -> Result<(), CliError> {
+    if found.unavailable.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{} could not be searched", printable(&found.unavailable.join(", ")));
+    Err(CliError::Absent(message, Some("its store is not responding, or it is limited to other regions".into())))
 }
 
 /// Another server could store the request as a secret, in a mount called `bulk`.
