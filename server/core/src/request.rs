@@ -202,6 +202,8 @@ pub struct Request {
     pub endpoint: Cell<Option<(&'static str, RouteFamily)>>,
     /// Whether a read replica handles it on a state that may be out of date.
     pub staleness: Staleness,
+    /// Whether the node was sealed on its way in. It then has no tenant and no read point, also after an unseal.
+    pub was_sealed: Cell<bool>,
     /// The memory of its response, if it is a read.
     pub read_memory: RefCell<ReadMemory>,
     /// The changes since the read that its write rests on. The write is refused if it would replace one.
@@ -445,6 +447,7 @@ impl Head {
             consultation: OnceCell::new(),
             endpoint: Cell::new(None),
             staleness: Staleness::default(),
+            was_sealed: Cell::new(false),
             read_memory: RefCell::default(),
             watch: RefCell::default(),
             _reservation: None,
@@ -594,6 +597,7 @@ impl Request {
             consultation: self.consultation.get().map_or_else(OnceCell::new, |own| Arc::new(own.renewed()).into()),
             endpoint: self.endpoint.clone(),
             staleness: self.staleness.clone(),
+            was_sealed: Cell::new(false),
             read_memory: RefCell::default(),
             watch: RefCell::default(),
             _reservation: None,

@@ -128,7 +128,8 @@ async fn try_dispatch(
 
     // A sole member whose configuration has changed waits for the new settings to be recorded.
     let may_wait = !node.is_alone() || enforcement::is_weaker(worker);
-    let route = (may_wait && !worker.app.barrier.is_sealed()).then(|| Route::find(worker, request));
+    request.was_sealed.update(|was_sealed| was_sealed || worker.app.barrier.is_sealed());
+    let route = (may_wait && !request.was_sealed.get()).then(|| Route::find(worker, request));
     if worker.app.is_replica() && route.as_ref().is_some_and(replica::is_local_with_token) {
         Box::pin(replica::check_age(worker)).await?;
     }

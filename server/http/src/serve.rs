@@ -531,6 +531,7 @@ async fn handle(
     let address = || sender::address(&worker.app, peer.listener, &parts.uri, &parts.headers);
     let evidence = DpopContext::find(&parts.method, &parts.headers, address);
 
+    let was_sealed = worker.app.barrier.is_sealed();
     // The console selects a tenant for each of its own requests.
     let selection = if is_console {
         Ok(Selection::default())
@@ -553,6 +554,7 @@ async fn handle(
     forward::strip(&mut parts.headers);
     let complete = |mut request: Request| {
         request.listener = peer.listener;
+        request.was_sealed.set(was_sealed);
         request.dpop = evidence;
         request.certificate = certificate;
         Rc::new(request)

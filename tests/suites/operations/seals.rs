@@ -1,6 +1,8 @@
 //! Clusters with manual seals (shares or a passphrase): unsealing node by node, peer unseal, and the behaviour of
 //! sealed nodes.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use keyward_tests::cluster::Cluster;
@@ -372,6 +374,26 @@ fn manually_sealed_node_needs_a_manual_unseal() {
     cluster.kill(follower);
     cluster.restart(follower);
     await_unsealed(&cluster, follower);
+}
+
+/// A sealed node selects no tenant and waits for no read point, so it must not go on with such a request.
+#[test]
+fn a_request_that_met_the_seal_is_refused_after_the_unseal() {
+    let (cluster, keys) = start_with_peer_unseal();
+    let follower = cluster.others(&[cluster.await_leader(&ALL).0])[0];
+    cluster.client(follower).call("PUT", "sys/seal", None).expect(204);
+
+    let mut stream = TcpStream::connect(cluster.nodes[follower].address.trim_start_matches("http://")).unwrap();
+    let head = "POST /v1/auth/token/create HTTP/1.1\r\nhost: node\r\nconnection: close\r\ncontent-length: 2";
+    write!(stream, "{head}\r\nexpect: 100-continue\r\nx-vault-token: {}\r\n\r\n", cluster.root).unwrap();
+    let mut invitation = [0; 25];
+    stream.read_exact(&mut invitation).unwrap();
+    assert_eq!(&invitation, b"HTTP/1.1 100 Continue\r\n\r\n");
+
+    unseal(&cluster, follower, &keys);
+    stream.write_all(b"{}").unwrap();
+    let response = std::io::read_to_string(stream).unwrap();
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains("sealed"), "{response}");
 }
 
 #[test]

@@ -303,7 +303,7 @@ fn authenticate(
         return Ok(anonymous);
     }
 
-    if worker.app.barrier.is_sealed() {
+    if request.was_sealed.get() || worker.app.barrier.is_sealed() {
         return Err(Refusal::Sealed);
     }
     if worker.app.cluster.is_recovering() {
@@ -398,8 +398,9 @@ fn canonicalise(
         return Ok(Target { route, call: None });
     }
 
+    // The route was found without the mounts. Even if they can be read by now, it does not prove that there is none.
     if route.mounts_generation.is_none() {
-        worker.tables()?; // reports why the mounts cannot be read
+        return worker.tables().and(Err(Refusal::unavailable("this node was not ready; try again")));
     }
 
     if let Handler::Call(read) = route.endpoint.handler {

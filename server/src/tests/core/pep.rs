@@ -72,6 +72,17 @@ fn seal_is_audited_before_it_takes_effect() {
 }
 
 #[test]
+fn route_from_before_an_unseal_does_not_say_that_a_mount_is_missing() {
+    on_a_node(async |worker, _| {
+        let request = request(worker, "root", "GET", "late/key", "");
+        let mut route = Route::find(worker, &request);
+        route.mounts_generation = None;
+        let outcome = attempt(worker, &request, route, Cancellation::Never).await;
+        assert!(matches!(outcome, AttemptOutcome::Responded(response) if response.status == 503));
+    });
+}
+
+#[test]
 fn cubbyhole_write_racing_revocation_leaves_no_rows() {
     on_a_node(async |worker, _| {
         let created =
