@@ -312,6 +312,15 @@ fn programs_and_denied_people_cannot_ask() {
 }
 
 #[test]
+fn access_is_borrowed_for_minutes() {
+    on_a_node(async |worker, _| {
+        let Team { olga, ann, .. } = &Team::new(worker).await;
+        let request = ann.borrow("read", "secret/prod/", "30m").await;
+        assert_eq!(olga.get(&request).await["summary"], "read everything in secret/prod/ for 30 minutes");
+    });
+}
+
+#[test]
 fn a_request_that_opens_nothing_is_refused_or_has_a_warning() {
     on_a_node(async |worker, _| {
         let team = Team::new(worker).await;

@@ -7,6 +7,14 @@ const DAY_S: i64 = 86_400;
 
 /// The moment at which an entry ends. A date includes its whole day, in UTC.
 pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+    match text.trim().strip_suffix('m').and_then(|count| count.parse::<u32>().ok()).map(u64::from) {
+        Some(count) => Err(ambiguous(&[format!("{}s", count * 60), format!("{}d", count * 30)])),
+        None => parse_brief(text, now),
+    }
+}
+
+/// Like [`parse`], for access so brief that `3m` cannot mean months.
+pub(super) fn parse_brief(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     let text = text.trim();
     let after_duration = || {
         if !is_duration(text) {
@@ -16,13 +24,7 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
         now.0.checked_add(nanos).map(Timestamp)
     };
     let Some(end) = end_of_day(text).or_else(|| Timestamp::parse_rfc3339(text)).or_else(after_duration) else {
-        let readings = readings(text);
-        return Err(Refusal::malformed(if readings.is_empty() {
-            "`until` must be a date like 2027-03-31, a time like 2027-03-31T18:00:00Z, or a duration like 8h or 30d"
-                .into()
-        } else {
-            format!("`until` could mean {}: write it in that form", readings.join(" or "))
-        }));
+        return Err(ambiguous(&dates(text)));
     };
 
     let end = Timestamp(0).plus_seconds(end.seconds());
@@ -32,21 +34,25 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     Ok(end)
 }
 
-/// A bare number could be a year, and `3m` could be months, so neither counts.
+fn ambiguous(readings: &[String]) -> Refusal {
+    Refusal::malformed(if readings.is_empty() {
+        "`until` must be a date like 2027-03-31, a time like 2027-03-31T18:00:00Z, or a duration like 8h or 30d".into()
+    } else {
+        format!("`until` could mean {}: write it in that form", readings.join(" or "))
+    })
+}
+
+/// A bare number could be a year, so it does not count.
 pub(super) fn is_duration(text: &str) -> bool {
-    text.ends_with(['d', 'h', 's'])
+    text.ends_with(['d', 'h', 'm', 's'])
 }
 
 fn end_of_day(date: &str) -> Option<Timestamp> {
     Some(Timestamp::parse_rfc3339(&format!("{date}T00:00:00Z"))?.plus_seconds(DAY_S))
 }
 
-/// The meanings of a text such as `03/04/2027` or `3m`.
-fn readings(text: &str) -> Vec<String> {
-    if let Some(count) = text.strip_suffix('m').and_then(|count| count.parse::<u32>().ok()).map(u64::from) {
-        return vec![format!("{}s", count * 60), format!("{}d", count * 30)];
-    }
-
+/// The meanings of a text such as `03/04/2027`.
+fn dates(text: &str) -> Vec<String> {
     let numbers: Option<Vec<u32>> = text.split(['/', '.', '-']).map(|part| part.parse().ok()).collect();
     let Some(&[first, second, third]) = numbers.as_deref() else { return Vec::new() };
     let mut dates = Vec::new();

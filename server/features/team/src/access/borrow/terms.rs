@@ -43,7 +43,7 @@ impl Terms {
         let reason = pasted(wanted.reason.as_deref().unwrap_or_default());
         check_reason(reason)?;
 
-        let end = until::parse(&wanted.until, now)?;
+        let end = until::parse_brief(&wanted.until, now)?;
         let is_duration = until::is_duration(wanted.until.trim());
         let period = if is_duration { Period::Seconds(end.seconds() - now.seconds()) } else { Period::Until(end) };
         let purposes = wanted.purpose.as_deref().map(|list| purposes::parse(list, wanted.level)).transpose()?;
