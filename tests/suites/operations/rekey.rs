@@ -286,7 +286,8 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     fs::remove_file(key_path(&cluster, 2)).unwrap();
     crash(&mut cluster, 2);
     cluster.await_leader(&[0, 1]);
-    by_api(&cluster, 1, &json!({"seal": "keyfile"}), &before[..1]);
+    let unfinished = operator_output(&cluster, 1, "rekey -key-file=node0/data/seal/key", NO_KEYS);
+    assert_eq!(unfinished.status.code(), Some(3), "{unfinished:?}");
     await_pending(&cluster, 1, &["node2"]);
     cluster.await_applied(&[0, 1, 2]);
     assert!(!try_unseal(&cluster, 2, "unseal -", &before[..1]));

@@ -22,7 +22,7 @@ use crate::terminal::cells::{cell_of, number};
 use crate::terminal::input::{self, keys};
 
 /// The exit code if the root key was rotated, but the old node CA is still trusted.
-const EXIT_NOT_FINISHED: u8 = 3;
+pub(super) const EXIT_NOT_FINISHED: u8 = 3;
 const INIT: &str = "sys/root-rotation/init";
 const UPDATE: &str = "sys/root-rotation/update";
 /// How many times, and at what interval, to poll for the end of the old node CA.

@@ -9,6 +9,7 @@ use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
 use super::rekey::{NewKeys, Proof, ceremony};
+use super::rotate::EXIT_NOT_FINISHED;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses;
@@ -16,7 +17,7 @@ use crate::shared::seal::Seal;
 use crate::terminal::cells::{cell_of, number};
 
 /// How many times, and at what interval, to poll for the enrolment of new key files.
-const ROLLOUT_POLLS: usize = 25;
+const ROLLOUT_POLLS: usize = 75;
 const ROLLOUT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Subcommands of `operator seals`.
@@ -71,24 +72,27 @@ pub(super) fn read(client: &Client) -> Result<(Seals, Value), CliError> {
     responses::read_data(client, "sys/seals")?.ok_or_else(|| CliError::missing_field("data"))
 }
 
-/// Waits a few seconds for the nodes to enrol their new key files, and says which have not.
-pub(super) fn await_key_files(session: &mut Session, client: &Client) {
-    let mut waiting = None;
+/// Waits for the nodes to enrol their new key files, and says which have not.
+pub(super) fn await_key_files(session: &mut Session, client: &Client) -> Result<(), CliError> {
+    let mut waiting = Ok(None);
     for _ in 0..ROLLOUT_POLLS {
         pause(ROLLOUT_PAUSE);
-        // The change is made; a holder's token may lack the right to list the seals.
-        waiting = read(client)
-            .map_or(Some("`keyward operator seals list` shows the progress.".into()), |(seals, _)| pending(&seals));
-        if waiting.is_none() {
+        waiting = read(client).map(|(seals, _)| pending(&seals));
+        if matches!(waiting, Ok(None)) {
             break;
         }
     }
 
-    session.output.hint(waiting.as_deref().unwrap_or("Every node has its key file."));
+    session.output.hint(match &waiting {
+        Ok(waiting) => waiting.as_deref().unwrap_or("Every node has its key file."),
+        // The change is made; a holder's token may lack the right to list the seals.
+        Err(_) => "`keyward operator seals list` shows the progress.",
+    });
     session.output.hint(
         "Copy the new key files to a safe place: new backups need one of them.\n\
          A replaced key stays beside the new one as *.old.N: move it off the node, and keep it for older backups.",
     );
+    if matches!(waiting, Ok(Some(_))) { Err(CliError::Quiet(EXIT_NOT_FINISHED)) } else { Ok(()) }
 }
 
 fn pending(seals: &Seals) -> Option<String> {

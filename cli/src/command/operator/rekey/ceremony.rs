@@ -243,14 +243,15 @@ fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, last_resp
         return Ok(());
     }
 
-    if rekey.keyward_seal.as_deref() == Some(Seal::KeyFile.name()) {
-        seals::await_key_files(session, client);
+    let finished = if rekey.keyward_seal.as_deref() == Some(Seal::KeyFile.name()) {
+        seals::await_key_files(session, client)
     } else {
         session.output.hint(&format!("Done: {}.", cell_of(&rekey.keyward_change)));
-    }
+        Ok(())
+    };
 
     if rekey.keyward_seal.is_some() {
         session.output.hint("The root key is unchanged. If old keys may have leaked: keyward operator rotate -root");
     }
-    Ok(())
+    finished
 }
