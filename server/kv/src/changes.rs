@@ -111,12 +111,15 @@ impl SecretRecord {
     }
 
     /// The variables whose later changes are lost if the staged version `number` is promoted. `None` if `current` has
-    /// not moved since it was staged, or if either version cannot be read.
+    /// not moved since it was staged, or if that version cannot be read. If `current` cannot be read, none are named.
     pub fn undone_by(&self, number: u64, now: Timestamp, open: Open<'_>) -> Option<BTreeSet<String>> {
         let current = self.current_number();
         let staged = self.version(number).filter(|version| version.status == Status::Pending)?;
-        if !self.is_live(number, now) || !self.is_live(current, now) {
+        if !self.is_live(number, now) {
             return None;
+        }
+        if !self.is_live(current, now) {
+            return (current > number).then(BTreeSet::new);
         }
 
         // After a step that is kept in part, others may be missing.

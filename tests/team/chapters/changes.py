@@ -116,7 +116,11 @@ def a_move_that_would_strand_a_service_is_refused(team):
     omar.paste(refusal.advice("keyward access allow billing"))
     team.secrets[new_path] = team.secrets.pop(old_path)
     service.secret = new_path
-    omar.run(f"keyward kv delete {old_path}")
+    omar.attempt(f"keyward kv delete {old_path}").refused("they use it now")
+    team.check(service)
+
+    yield 232
+    team.at_work("omar").run(f"keyward kv delete {old_path}")
     team.check(service)
 
 

@@ -113,6 +113,21 @@ fn a_mistaken_name_is_not_stored_or_passed_over() {
 }
 
 #[test]
+fn a_variable_that_another_refers_to_stays() {
+    let case = |harmful, harmless| Case {
+        prepare: "keyward kv put -force secret/a PASS=1 HOST=db FREE=2 'URL=db://${PASS}@${HOST}'",
+        harmful,
+        refusal: "`URL` in secret/a refers to `${PASS}`",
+        state: "keyward kv get -format=json -field=data secret/a",
+        harmless,
+    };
+    check_at_home(&[
+        case("keyward unset -secret=secret/a PASS", "keyward unset -secret=secret/a FREE"),
+        case("keyward rename -secret=secret/a PASS WORD", "keyward unset -secret=secret/a URL HOST"),
+    ]);
+}
+
+#[test]
 fn set_changes_only_the_environment_that_it_names() {
     let project = "keyward kv put -force secret/dev/shop A=dev; keyward kv put -force secret/prod/shop A=prod
         keyward kv put secret/mail host=smtp; keyward kv put secret/mail host=mail
@@ -147,6 +162,8 @@ fn a_secret_that_a_program_uses_stays() {
         ("c", "keyward kv move secret/c secret/new-c", "keyward kv move secret/unused-c secret/new"),
         ("e", "keyward kv move secret/e#A secret/e#B", "keyward kv move secret/unused-e#A secret/unused-e#B"),
         ("d", "keyward delete secret/metadata/d", "keyward delete secret/metadata/unused-d"),
+        ("f", "keyward kv delete secret/f", "keyward kv delete secret/unused-f"),
+        ("g", "keyward environments delete secret/g", "keyward environments delete secret/unused-g"),
     ];
     let home = Home::new();
     for (name, harmful, harmless) in cases {
@@ -171,7 +188,7 @@ fn the_advice_of_a_refused_removal_lets_it_pass() {
         harmful: "keyward kv metadata delete secret/a",
         refusal: "first try it with `keyward kv delete`",
         state: "keyward kv get -field=A secret/a",
-        harmless: "keyward kv delete secret/tried; keyward kv metadata delete secret/tried",
+        harmless: "keyward kv delete -force secret/tried; keyward kv metadata delete secret/tried",
     }]);
 }
 

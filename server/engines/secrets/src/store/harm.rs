@@ -12,12 +12,13 @@ use keyward_core::authorization::secret::{
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
+use keyward_dotenv::references;
 use keyward_kv::changes::{Cause, LastChange};
 use keyward_kv::keys::{each_member, is_kept, members};
 use keyward_kv::{Client, CustomMetadata, SecretRecord};
-use keyward_model::Id;
 use keyward_model::text::{listed, quoted};
-use keyward_usage::{Counted, DEPENDENCE_DAYS, SecretKey, SecretReads, SubjectReads, Subjects, holders};
+use keyward_model::{Id, Timestamp};
+use keyward_usage::{Counted, DEPENDENCE_DAYS, READ_IS_USE_S, SecretKey, SecretReads, SubjectReads, Subjects, holders};
 use keyward_wire::json::Raw;
 
 use super::credentials::Classifier;
@@ -100,6 +101,7 @@ impl Harm {
 
         // The comparison would confirm a writer's guess.
         let may_read = rows::is_disclosed(&found.record.attributes)
+            && found.record.is_live(found.record.current_number(), now)
             && change.may(&Read::new(VersionSelector::Current, Reason::Disclose));
         if may_read && keys.is_empty() {
             return Ok(());
@@ -178,6 +180,12 @@ impl Harm {
                 let advice = "KV version 1 cannot undelete, so first retire them, as with `keyward machine remove`";
                 self.note_use(change, advice).await
             }
+            // This can be undone, so it is the way to find out whether a secret is still needed.
+            Change::DeleteCurrent => {
+                let since = change.worker().app.barrier.now().plus_seconds(-READ_IS_USE_S);
+                let advice = "they use it now, so stop them or give them another path, and wait ten minutes";
+                self.note_use_since(change, since, advice).await
+            }
             _ => Ok(()),
         }
     }
@@ -243,6 +251,35 @@ impl Harm {
         Ok(())
     }
 
+    /// Examines an edit that removes the keys `removed`. `is_edited` selects the keys that get new values.
+    ///
+    /// # Errors
+    /// As [`Harm::note_change`].
+    pub async fn note_referred(
+        &mut self,
+        write: &Authorization<'_, Change>,
+        removed: &BTreeSet<&str>,
+        is_edited: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Refusal> {
+        let present = if removed.is_empty() { None } else { present(write).await? };
+        let Some(present) = present.filter(|it| it.is_readable) else { return Ok(()) };
+
+        let values = members(present.bytes());
+        for (key, value) in values.iter().filter(|(key, _)| !is_edited(key) && !removed.contains(&***key)) {
+            // The finding would tell a writer a part of the value.
+            if let Some(gone) = references(value.text()).find(|it| removed.contains(it) && values.contains_key(*it))
+                && write.may_read(Some(key))?
+            {
+                self.note(format!(
+                    "{} in {} refers to `${{{gone}}}`: first change that; `keyward kv copy` gives a variable a second name",
+                    listed([key.to_string()]),
+                    name(write)
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Examines the name of a secret that a write may create.
     ///
     /// # Errors
@@ -262,6 +299,15 @@ impl Harm {
     /// # Errors
     /// As [`Harm::note_change`].
     pub async fn note_use(&mut self, change: &Authorization<'_, Change>, advice: &str) -> Result<(), Refusal> {
+        self.note_use_since(change, Timestamp(0), advice).await
+    }
+
+    async fn note_use_since(
+        &mut self,
+        change: &Authorization<'_, Change>,
+        since: Timestamp,
+        advice: &str,
+    ) -> Result<(), Refusal> {
         let worker = change.worker();
         let mount = change.mount();
         let path = change.path();
@@ -273,7 +319,7 @@ impl Harm {
             SecretKey::of_path(mount.id, path)
         };
 
-        let mut programs = self.readers(change, key, &|_| true).await?;
+        let mut programs = self.readers(change, key, &|read| read.last_read >= since).await?;
         if !self.is_batch && !is_kv1(mount) {
             let claims = Box::pin(holders::claims(worker, mount.id, path, None)).await?;
             for holder in claims.holders(worker.app.barrier.now()).holders {

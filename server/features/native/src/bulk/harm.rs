@@ -40,6 +40,13 @@ pub(super) async fn examine(harm: &mut Harm, operation: &Authorized<'_>) -> Resu
             for source in renaming.into_iter().chain(&edit.removal) {
                 harm.note_use(source, advice).await?;
             }
+
+            let variables = &edit.edit.variables;
+            let removed =
+                variables.iter().filter(|(_, it)| matches!(it.verb, Verb::Remove)).map(|(name, _)| name.as_str());
+            let renamed =
+                edit.edit.renamed().map(|source| source.key.as_str()).filter(|key| !variables.contains_key(*key));
+            harm.note_referred(&edit.write, &removed.chain(renamed).collect(), &|key| edit.edit.replaces(key)).await?;
             harm.note_emptied(&edit.write, &empty).await
         }
         Authorized::Erase(erase) if !erase.erase.is_dry_run => match erase.examine(harm).await {

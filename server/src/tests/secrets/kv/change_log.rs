@@ -122,6 +122,20 @@ fn a_promotion_that_loses_nothing_needs_no_force() {
 }
 
 #[test]
+fn a_promotion_undoes_no_change_before_a_deletion() {
+    on_a_node(async |worker, _| {
+        put(worker, "root", json!({ "A": "old", "B": "old" })).await;
+        stage(worker, json!({ "A": "staged", "B": "old" })).await;
+        edit(worker, "B", json!({ "value": "later" })).await;
+        root(worker, "POST", "secret/delete/env", &json!({ "versions": [3] })).await;
+
+        let body = json!({ "alias": "current", "version": 2, "expected_previous_version": 3 });
+        let (status, refusal) = call(worker, "root", "POST", "secret/aliases/env", &body).await;
+        assert!(status == 409 && refusal.to_string().contains("undoes any later change"), "{refusal}");
+    });
+}
+
+#[test]
 fn the_refusal_of_a_promotion_confirms_no_guess() {
     for guess in ["right", "wrong"] {
         on_a_node(async |worker, _| {
