@@ -75,6 +75,16 @@ fn a_search_takes_a_name_with_its_mount() {
 }
 
 #[test]
+fn a_search_of_all_mounts_includes_version_1() {
+    let fixture = Fixture::start();
+    fixture.out("secrets enable -path=flat -version=1 kv");
+    fixture.out("kv put flat/pay STRIPE=1");
+    for line in ["kv search -key=STRIPE", "kv search pay"] {
+        assert_eq!(fixture.out(line), "Secrets\n-------\nflat/pay\n", "{line}");
+    }
+}
+
+#[test]
 fn a_search_that_misses_a_store_prints_the_rest_and_fails() {
     let fixture = Fixture::start();
     assert_eq!(fixture.run("environments").expect(0).err, "");
@@ -84,6 +94,10 @@ fn a_search_that_misses_a_store_prints_the_rest_and_fails() {
         let run = fixture.run(line).expect(2);
         assert!(run.out.contains("secret/") && run.err.contains("vault/ could not be searched"), "{line}: {}", run.err);
     }
+    fixture.run("environments -secret=vault/{env}/a").expect(2);
+    let refusal = fixture.run("audit search -secret=vault/prod/").expect(2).err;
+    assert_eq!(refusal.matches("some names may be missing").count(), 1, "{refusal}");
+    assert!(fixture.out("audit search -secret=secret/prod/").contains("secret/prod/a"));
     assert!(!fixture.run("kv search nothing").expect(2).err.contains("nothing found"));
     fixture.out("kv search -key=VENDOR secret/");
 }

@@ -129,6 +129,10 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
         search_files(session, arguments, filter, &mut results)?
     };
 
+    if is_complete && results.may_lack_records() {
+        let message = format!("records without a name may concern this folder, and are left out ({})", results.unnamed);
+        return Err(CliError::Absent(message, Some("give a secret's whole path, or try again later".into())));
+    }
     conclude(session, arguments, &results);
     if is_complete { Ok(()) } else { Err(CliError::Quiet(TAMPERED)) }
 }

@@ -58,8 +58,11 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
 
     if found.secrets.is_empty() {
         operation::ensure_complete(&found)?;
-        let hint = arguments.key.is_none().then(|| "-key=NAME finds a variable inside secrets".to_owned());
-        return Err(CliError::Absent("nothing found that you may list".into(), hint));
+        let hint = match arguments.key {
+            Some(_) => "only secrets that you may read are sure to be searched for keys",
+            None => "-key=NAME finds a variable inside secrets",
+        };
+        return Err(CliError::Absent("nothing found that you may list".into(), Some(hint.into())));
     }
 
     let mut paths: Vec<_> = found.secrets.drain(..).map(|secret| secret.path).collect();

@@ -129,6 +129,7 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
     let client = target.open(session)?.client;
     let mut environments = Vec::new();
     let mut is_listed = Vec::new();
+    let mut is_complete = true;
     let files = project::nearest();
     let settings = files.as_ref().map(|files| files.settings(session, target.environment.as_deref()));
     let mut settings = settings.transpose()?.unwrap_or_default();
@@ -140,6 +141,7 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
         let found = candidates(&client, &pattern).unwrap_or_else(|| {
             let warning = format!("warning: cannot look for {pattern}; `@environments` can name them");
             session.output.hint(&printable(&warning));
+            is_complete &= !listed.is_empty();
             BTreeSet::new()
         });
         let mut names: Vec<_> = listed.union(&found).cloned().collect();
@@ -179,7 +181,12 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
         vec![it.name.clone(), escaped(&it.secret).into_owned(), it.state.to_owned(), count]
     };
     let rows = environments.iter().map(row);
-    session.output.rows(&json!(environments), &["Environment", "Secret", "State", "Variables"], rows)
+    session.output.rows(&json!(environments), &["Environment", "Secret", "State", "Variables"], rows)?;
+    if is_complete && environments.iter().all(|it| it.state != "unavailable") {
+        Ok(())
+    } else {
+        Err(CliError::Quiet(2))
+    }
 }
 
 /// The names of the application's secrets, with `{env}`.

@@ -184,7 +184,9 @@ pub(crate) fn ensure_complete(found: &SearchPage) -> Result<(), CliError> {
         return Ok(());
     }
     let message = format!("{} could not be searched", printable(&found.unavailable.join(", ")));
-    Err(CliError::Absent(message, Some("its store is not responding, or it is limited to other regions".into())))
+    let hint =
+        "it is limited to other regions, or its store is paused, down or allows no listing; a search in it says which";
+    Err(CliError::Absent(message, Some(hint.into())))
 }
 
 /// Another server could store the request as a secret, in a mount called `bulk`.

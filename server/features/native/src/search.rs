@@ -14,6 +14,7 @@ use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, ScopeRule};
 use keyward_core::request::input::{Query, message};
+use keyward_core::runtime::pause::ensure_resumed;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
@@ -45,9 +46,10 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let tables = context.worker.tables()?;
     let search = Search::read(&keys, message(context.params.body(), Null::Invalid)?)?;
 
-    // Only a copy accepts the URI of a KV version 1 secret, so such a mount is searched only if it is named.
-    let is_searched = |mount: &Mount| mount.has_uris() || (search.prefix.is_some() && is_kv1(mount));
-    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| is_searched(mount) && search.covers(mount)).collect();
+    let mounts: Vec<_> = tables.mounts.iter().filter(|it| (it.has_uris() || is_kv1(it)) && search.covers(it)).collect();
+    let is_of_store = |refusal: &Refusal| {
+        refusal.problem().code.starts_with("PROVIDER_") || ensure_resumed(context.worker).as_ref() == Err(refusal)
+    };
 
     if let Some(prefix) = &search.prefix {
         context.update_audit(|audit_context| audit_context.set_secret(references::of_uri(&keys, &prefix.to_string())));
@@ -99,9 +101,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
                 .await
         };
         match context.worker.consult(context.request, search_mount).await {
-            Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
-                unavailable.push(mount.path.clone());
-            }
+            Err(refusal) if search.prefix.is_none() && is_of_store(&refusal) => unavailable.push(mount.path.clone()),
             stopped => next = stopped?,
         }
 
@@ -110,7 +110,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     }
 
-    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| to_match(mount, path)).collect();
+    let secrets = page.secrets.iter().map(|(mount, path)| to_match(mount, path, search.prefix.is_some())).collect();
     let next = next.map(|position| keyward_secrets::cursor::seal(&keys, input::cursor_domain(&keys), &position));
     Ok(ApiResponse::bare(200, &json!(bulk::SearchPage { secrets, unavailable, next })))
 }
@@ -148,10 +148,11 @@ async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: 
     Ok(())
 }
 
-fn to_match(mount: &Mount, path: &str) -> bulk::SearchMatch {
+/// Only a copy accepts the URI of a KV version 1 secret, so it has one only if the request has named its mount by one.
+fn to_match(mount: &Mount, path: &str, is_named: bool) -> bulk::SearchMatch {
     let mut uri = format!("{}://{}", mount.scheme(), mount.path);
     escape(path, &mut uri);
     // Vault's API accepts names that cannot be written as a URI.
-    let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
+    let uri = ((is_named || mount.has_uris()) && SecretUri::parse(&uri, Form::Secret).is_ok()).then_some(uri);
     bulk::SearchMatch { path: format!("{}{path}", mount.path), uri }
 }

@@ -1,6 +1,6 @@
 //! Resolves the references in audit records through the server.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use keyward_api::audit::{Heads, ResolveRequest, Resolved, text};
 use keyward_api::directory::Matches;
@@ -26,6 +26,8 @@ pub(super) struct Names {
     nodes: Option<HashMap<String, String>>,
     /// Set once resolution has failed and the user was warned.
     pub(super) unavailable: bool,
+    /// The causes of missing names that the user was told.
+    pub(super) gaps: HashSet<String>,
 }
 
 impl Names {
@@ -84,7 +86,7 @@ impl Names {
         let response = session.client().and_then(|client| Ok(client.post(RESOLVE, &request)?));
         match response.and_then(|response| Ok(response.parse_data::<Resolved>()?)) {
             Ok(found) => {
-                for gap in &found.gaps {
+                for gap in found.gaps.iter().filter(|gap| self.gaps.insert((*gap).clone())) {
                     session.output.hint(&format!("some names may be missing: {}", keyward_model::text::printable(gap)));
                 }
                 self.known.add(found);

@@ -37,6 +37,12 @@ impl Results {
         !self.is_of_rights && !self.paths.is_empty()
     }
 
+    /// Whether records have no name while the mount of a folder was not examined. Such a gap begins with its mount.
+    pub(super) fn may_lack_records(&self) -> bool {
+        let mut mounts = self.names.gaps.iter().filter_map(|gap| gap.split(' ').next().filter(|it| it.ends_with('/')));
+        self.unnamed > 0 && mounts.any(|mount| self.paths.iter().any(|path| path.starts_with(mount)))
+    }
+
     /// Keeps those of one batch of records that concern the variable or the paths.
     pub(super) fn select(&mut self, session: &mut Session, records: &mut Vec<Value>) -> Result<(), CliError> {
         if let Some(filter) = &self.variable {

@@ -54,10 +54,9 @@ pub(super) async fn page(context: &Context) -> Outcome {
 
     let mounts = Mounts::read(context).await?;
     let (mount, name) = split(&mounts, &query);
-    let scope = context.param("in");
     let after = context.param("after");
     let by = context.param("by");
-    let is_first = by.is_empty() && scope.is_empty() && after.is_empty();
+    let is_first = by.is_empty() && after.is_empty();
     if let Some(mount) = mount
         && is_first
         && !query.ends_with('*')
@@ -68,7 +67,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
 
     let search = Search {
         query: &query,
-        secrets: Link::to("search-secrets").with("q", &query).with("in", scope).with("after", after).with("by", by),
+        secrets: Link::to("search-secrets").with("q", &query).with("after", after).with("by", by),
         variables: (is_first && !name.is_empty() && !name.contains('/'))
             .then(|| Link::to("search-secrets").with("q", &query).with("by", "key").with("brief", true)),
         is_by_key: !by.is_empty(),
@@ -89,7 +88,7 @@ fn command_in(mount: &Mount, name: &str) -> Command {
     match (name, mount.uri()) {
         ("", Some(_)) => Command::new("kv search ''").arg(&mount.path),
         (_, Some(_)) => Command::new("kv search").arg(name).arg(&mount.path),
-        (_, None) if mount.is_versioned && !name.is_empty() => Command::new("kv search").arg(name),
+        (_, None) if !name.is_empty() => Command::new("kv search").arg(name),
         (_, None) => Command::new("kv list").arg(&mount.path),
     }
 }
@@ -99,51 +98,29 @@ pub(super) async fn results(context: &Context) -> Outcome {
     let query = context.param("q");
     let (mount, name) = split(&mounts, query);
 
-    // Without a prefix, the API searches only the mounts that have versions.
-    let mut scopes = vec![mount];
-    if mount.is_none() {
-        scopes.extend(mounts.0.iter().filter(|mount| !mount.is_versioned).map(Some));
-    }
-
-    let path_of = |scope: Option<&Mount>| scope.map(|mount| mount.path.clone()).unwrap_or_default();
-    let mut index = scopes.iter().position(|scope| path_of(*scope) == context.param("in")).unwrap_or(0);
     let mut after = context.param("after").to_owned();
     let path = if query.contains('/') { query.trim_end_matches('*').to_owned() } else { String::new() };
     let variable = if !context.has("by") { String::new() } else { name.to_owned() };
 
     let mut results = Results { path, variable, found: Vec::new(), unavailable: Vec::new(), next: None };
     for _ in 0..SEARCH_CALLS_MAX {
-        if results.found.len() >= PAGE_NAMES {
-            break;
-        }
-        let Some(scope) = scopes.get(index) else { break };
-        if let Some(mount) = scope.filter(|mount| !mount.is_versioned && mount.uri().is_none()) {
-            results.unavailable.push(mount.path.clone());
-            index += 1;
-            continue;
-        }
-
-        let page = match ask(context, *scope, name, &after, PAGE_NAMES - results.found.len()).await {
-            Err(_) if index > 0 => SearchPage { unavailable: vec![path_of(*scope)], ..SearchPage::default() },
-            page => page?,
-        };
+        let page = ask(context, mount, name, &after, PAGE_NAMES - results.found.len()).await?;
 
         // A mount without a URI is searched together with the others.
-        let paths = page.secrets.iter().map(|secret| secret.path.as_str());
-        results.found.extend(paths.filter(|path| path.starts_with(&path_of(*scope))).map(str::to_owned));
+        let paths = page.secrets.into_iter().map(|secret| secret.path);
+        results.found.extend(paths.filter(|path| mount.is_none_or(|mount| path.starts_with(&mount.path))));
         results.unavailable.extend(page.unavailable);
         after = page.next.unwrap_or_default();
-        index += usize::from(after.is_empty());
 
         // Every search includes variables, so it opens only the first values. The next page has the others.
-        if !after.is_empty() && context.has("brief") {
+        if after.is_empty() || results.found.len() >= PAGE_NAMES || context.has("brief") {
             break;
         }
     }
 
     results.found.order_by(|a, b| split_name(a).cmp(&split_name(b)));
-    let next = Link::to("search").with("q", query).with("after", after).with("by", context.param("by"));
-    results.next = scopes.get(index).map(|scope| next.with("in", path_of(*scope)));
+    let next = Link::to("search").with("q", query).with("after", &after).with("by", context.param("by"));
+    results.next = (!after.is_empty()).then_some(next);
     Reply::fragment(&results)
 }
 
