@@ -100,7 +100,8 @@ pub(crate) fn send(session: &mut Session, path: &str, request: &Value, fields: &
     check_field_flag(session, fields)?;
     let client = session.client()?;
     if client.wrap_ttl().is_some() {
-        return Err(CliError::Usage("this command cannot wrap its output: leave out -wrap-ttl".into()));
+        let advice = "for a machine, `keyward write -f -wrap-ttl=10m auth/approle/role/NAME/secret-id` can";
+        return Err(CliError::Usage(format!("this command cannot wrap its output; {advice}")));
     }
 
     // The further fields of a person are a link or a login command, which need the server's public address.

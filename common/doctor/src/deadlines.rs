@@ -131,7 +131,7 @@ pub(crate) fn check_credentials(survey: &Survey, report: &mut Report) {
             "keyward read -format=json sys/deadlines",
         );
     } else if count == 0 && credentials.unknown.is_empty() {
-        report.ok(Check::Credentials, "none that a program uses ends soon");
+        report.ok(Check::Credentials, "no login or access that a program uses ends soon");
     }
 
     for gap in &credentials.unknown {

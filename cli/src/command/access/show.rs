@@ -59,6 +59,7 @@ fn show_own(session: &mut Session, client: &Client) -> Result<(), CliError> {
             client.post("sys/capabilities-self", &json!({ "paths": paths }))?.parse_data()?;
         for path in paths {
             let access = rights.remove(path).unwrap_or_default().join(", ");
+            let access = access.replace("deny", "no value, or only with a purpose");
             rows.push(vec![printable(&path.replacen("/data/", "/", 1)), printable(&access)]);
         }
     }
