@@ -552,7 +552,7 @@ fn a_deleted_secret_does_not_freeze_the_others() {
         start(&mut machine, "current");
         machine.wait("has old old one.");
 
-        machine.admin("kv delete secret/hook");
+        machine.admin("kv delete -force secret/hook");
         machine.wait("no value found");
         machine.admin("kv put secret/other key=two");
         machine.wait("has old old two.");

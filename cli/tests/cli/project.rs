@@ -230,7 +230,7 @@ fn folders_are_compared_previewed_and_deleted() {
     assert_eq!(home.json("kv list -r secret/dev"), json!(["shop", "x/y"]));
     home.run("kv delete -r secret/prod").expect(1);
     home.run("kv delete -r -yes sys/policies/acl").expect(1);
-    home.out("kv delete -r -yes secret/dev");
+    home.out("kv delete -r -yes -force secret/dev");
     assert_eq!(home.json("kv export secret"), json!({"prod/shop": {"A": "hunter1", "B": "x"}, "prod/x/y": {"k": "v"}}));
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Delete {
     #[arg(long, short, conflicts_with = "versions")]
     recursive: bool,
     /// With -r, do not ask
-    #[arg(long, requires = "recursive")]
+    #[arg(long)]
     yes: bool,
     #[command(flatten)]
     force: Force,

@@ -246,7 +246,8 @@ fn list_applications(session: &mut Session) -> Result<(), CliError> {
         operation::search_all(&mut session.output, &client, request)
     };
     // No other store can be searched for deleted secrets, so this search is not expected to be complete.
-    let (deleted, found) = (search(true)?, search(false)?);
+    let deleted = search(true)?;
+    let found = search(false)?;
     let mut paths: BTreeSet<_> = found.secrets.iter().map(|secret| &secret.path).collect();
     for secret in &deleted.secrets {
         paths.remove(&secret.path);

@@ -163,6 +163,7 @@ fn a_secret_that_a_program_uses_stays() {
         ("e", "keyward kv move secret/e#A secret/e#B", "keyward kv move secret/unused-e#A secret/unused-e#B"),
         ("d", "keyward delete secret/metadata/d", "keyward delete secret/metadata/unused-d"),
         ("f", "keyward kv delete secret/f", "keyward kv delete secret/unused-f"),
+        ("h", "keyward kv delete -versions=1 secret/h", "keyward kv delete -versions=1 secret/unused-h"),
         ("g", "keyward environments delete secret/g", "keyward environments delete secret/unused-g"),
     ];
     let home = Home::new();

@@ -180,8 +180,9 @@ impl Harm {
                 let advice = "KV version 1 cannot undelete, so first retire them, as with `keyward machine remove`";
                 self.note_use(change, advice).await
             }
+            Change::DeleteVersions(numbers) if !includes_current(change, numbers)? => Ok(()),
             // This can be undone, so it is the way to find out whether a secret is still needed.
-            Change::DeleteCurrent => {
+            Change::DeleteCurrent | Change::DeleteVersions(_) => {
                 let since = change.worker().app.barrier.now().plus_seconds(-READ_IS_USE_S);
                 let advice = "they use it now, so stop them or give them another path, and wait ten minutes";
                 self.note_use_since(change, since, advice).await
@@ -474,6 +475,11 @@ impl Harm {
         self.note(format!("programs have used {object} within {DEPENDENCE_DAYS} days{names}: {advice}"));
         Ok(())
     }
+}
+
+fn includes_current(change: &Authorization<'_, Change>, numbers: &[i64]) -> Result<bool, Refusal> {
+    let record = rows::record(change.worker(), change.mount().id, change.path())?;
+    Ok(record.is_some_and(|record| numbers.contains(&record.current_number().cast_signed())))
 }
 
 /// The finding if later versions keep what the versions `numbers` have brought: a credential that is no longer current,
