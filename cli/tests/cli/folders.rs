@@ -75,6 +75,20 @@ fn a_search_takes_a_name_with_its_mount() {
 }
 
 #[test]
+fn the_current_version_of_a_secret_in_use_is_not_deleted_by_its_number() {
+    let fixture = Fixture::start();
+    fixture.write("reader.hcl", r#"path "+/data/*" { capabilities = ["read"] }"#);
+    fixture.out("policy write reader reader.hcl");
+    let program = fixture.out("token create -policy=reader -display-name=shop -field=token");
+    for mount in MOUNTS {
+        fixture.run_as(program.trim(), &format!("kv get {mount}/prod/a")).expect(0);
+        let refusal = fixture.run(&format!("kv delete -versions=2 {mount}/prod/a")).expect(1).err;
+        assert!(refusal.contains("they use it now"), "{refusal}");
+        fixture.out(&format!("kv delete -versions=1 {mount}/prod/a"));
+    }
+}
+
+#[test]
 fn a_search_of_all_mounts_includes_version_1() {
     let fixture = Fixture::start();
     fixture.out("secrets enable -path=flat -version=1 kv");

@@ -42,6 +42,11 @@ pub fn references(text: &str) -> impl Iterator<Item = &str> {
     all_references(text).map(|found| found.name)
 }
 
+/// The names without which `text` cannot be expanded.
+pub fn needed_references(text: &str) -> impl Iterator<Item = &str> {
+    all_references(text).filter(|found| matches!(found.operator, "" | ":?" | "?")).map(|found| found.name)
+}
+
 /// Whether `text` has a reference such as `${NAME:?error}`.
 pub fn has_required_reference(text: &str) -> bool {
     all_references(text).any(|found| matches!(found.operator, ":?" | "?"))

@@ -15,7 +15,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-pub use expand::{ExpandError, expand, has_required_reference, references};
+pub use expand::{ExpandError, expand, has_required_reference, needed_references, references};
 pub use read::parse;
 pub use syntax::Syntax;
 pub use write::{WriteError, assignment};

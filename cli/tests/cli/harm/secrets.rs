@@ -115,7 +115,7 @@ fn a_mistaken_name_is_not_stored_or_passed_over() {
 #[test]
 fn a_variable_that_another_refers_to_stays() {
     let case = |harmful, harmless| Case {
-        prepare: "keyward kv put -force secret/a PASS=1 HOST=db FREE=2 'URL=db://${PASS}@${HOST}'",
+        prepare: "keyward kv put -force secret/a PASS=1 HOST=db FREE=2 'URL=db://${PASS}@${HOST}/${FREE:-0}'",
         harmful,
         refusal: "`URL` in secret/a refers to `${PASS}`",
         state: "keyward kv get -format=json -field=data secret/a",
@@ -123,6 +123,7 @@ fn a_variable_that_another_refers_to_stays() {
     };
     check_at_home(&[
         case("keyward unset -secret=secret/a PASS", "keyward unset -secret=secret/a FREE"),
+        case("keyward kv move secret/a#PASS secret/b#PASS", "keyward kv move secret/a#FREE secret/b#FREE"),
         case("keyward rename -secret=secret/a PASS WORD", "keyward unset -secret=secret/a URL HOST"),
     ]);
 }

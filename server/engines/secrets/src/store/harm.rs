@@ -12,7 +12,7 @@ use keyward_core::authorization::secret::{
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
-use keyward_dotenv::references;
+use keyward_dotenv::needed_references;
 use keyward_kv::changes::{Cause, LastChange};
 use keyward_kv::keys::{each_member, is_kept, members};
 use keyward_kv::{Client, CustomMetadata, SecretRecord};
@@ -180,11 +180,11 @@ impl Harm {
                 let advice = "KV version 1 cannot undelete, so first retire them, as with `keyward machine remove`";
                 self.note_use(change, advice).await
             }
-            Change::DeleteVersions(numbers) if !includes_current(change, numbers)? => Ok(()),
+            Change::DeleteVersions(numbers) if !includes_current(change, numbers).await? => Ok(()),
             // This can be undone, so it is the way to find out whether a secret is still needed.
             Change::DeleteCurrent | Change::DeleteVersions(_) => {
                 let since = change.worker().app.barrier.now().plus_seconds(-READ_IS_USE_S);
-                let advice = "they use it now, so stop them or give them another path, and wait ten minutes";
+                let advice = "they use it now, so stop them or give them another path, and wait up to 20 minutes";
                 self.note_use_since(change, since, advice).await
             }
             _ => Ok(()),
@@ -268,7 +268,8 @@ impl Harm {
         let values = members(present.bytes());
         for (key, value) in values.iter().filter(|(key, _)| !is_edited(key) && !removed.contains(&***key)) {
             // The finding would tell a writer a part of the value.
-            if let Some(gone) = references(value.text()).find(|it| removed.contains(it) && values.contains_key(*it))
+            if let Some(gone) =
+                needed_references(value.text()).find(|it| removed.contains(it) && values.contains_key(*it))
                 && write.may_read(Some(key))?
             {
                 self.note(format!(
@@ -477,9 +478,8 @@ impl Harm {
     }
 }
 
-fn includes_current(change: &Authorization<'_, Change>, numbers: &[i64]) -> Result<bool, Refusal> {
-    let record = rows::record(change.worker(), change.mount().id, change.path())?;
-    Ok(record.is_some_and(|record| numbers.contains(&record.current_number().cast_signed())))
+async fn includes_current(change: &Authorization<'_, Change>, numbers: &[i64]) -> Result<bool, Refusal> {
+    Ok(present(change).await?.is_some_and(|present| numbers.contains(&present.version.cast_signed())))
 }
 
 /// The finding if later versions keep what the versions `numbers` have brought: a credential that is no longer current,

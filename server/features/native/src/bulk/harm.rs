@@ -47,6 +47,10 @@ pub(super) async fn examine(harm: &mut Harm, operation: &Authorized<'_>) -> Resu
             let renamed =
                 edit.edit.renamed().map(|source| source.key.as_str()).filter(|key| !variables.contains_key(*key));
             harm.note_referred(&edit.write, &removed.chain(renamed).collect(), &|key| edit.edit.replaces(key)).await?;
+            if let Some(removal) = &edit.removal {
+                harm.note_referred(removal, &edit.edit.moved_in().map(|it| it.key.as_str()).collect(), &|_| false)
+                    .await?;
+            }
             harm.note_emptied(&edit.write, &empty).await
         }
         Authorized::Erase(erase) if !erase.erase.is_dry_run => match erase.examine(harm).await {
