@@ -55,7 +55,7 @@ pub struct SearchPage {
 pub struct SearchMatch {
     /// The path, including the mount.
     pub path: String,
-    /// The URI, unless the name has characters that a URI cannot express.
+    /// The URI, unless a URI cannot express the name, or it is in KV version 1 and there is no `prefix`.
     pub uri: Option<String>,
 }
 

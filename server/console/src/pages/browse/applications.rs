@@ -129,14 +129,16 @@ pub(super) async fn list(context: &Context) -> Outcome {
     let mounts = Mounts::read(context).await?;
     let mut paths = named_secrets(context, &mounts).await;
 
-    let mut is_partial = false;
-    let mut scopes = vec![None];
-    scopes.extend(mounts.0.iter().filter(|mount| !mount.is_versioned).map(Some));
-    for scope in scopes {
-        let found = search::ask(context, scope, "", "", APPLICATION_SECRETS_MAX).await;
-        is_partial |= !found.as_ref().is_ok_and(|page| page.next.is_none() && page.unavailable.is_empty());
-        paths.extend(found.unwrap_or_default().secrets.into_iter().map(|secret| secret.path));
+    let ask = async |mount| search::ask(context, mount, "", "", APPLICATION_SECRETS_MAX).await.ok();
+    let mut pages = vec![ask(None).await];
+    let is_partial = !pages[0].as_ref().is_some_and(|page| page.next.is_none() && page.unavailable.is_empty());
+    // A large mount must not crowd out the others.
+    if pages[0].as_ref().is_some_and(|page| page.next.is_some()) && mounts.0.len() > 1 {
+        for mount in mounts.0.iter().filter(|mount| mount.uri().is_some()) {
+            pages.push(ask(Some(mount)).await);
+        }
     }
+    paths.extend(pages.into_iter().flatten().flat_map(|page| page.secrets).map(|secret| secret.path));
 
     // A move deletes its source. If this search fails, the list is only longer.
     let (gone, _) = deleted::search(context, None, APPLICATION_SECRETS_MAX).await.unwrap_or_default();
