@@ -170,6 +170,7 @@ fn to_v1_request(
     let mut inner = inner.via_router(via.clone());
     inner.certificate.clone_from(&request.certificate);
     inner.listener = request.listener;
+    inner.was_sealed.set(request.was_sealed.get());
     inner.dpop.clone_from(&request.dpop);
 
     Ok((RequestLine { method: subrequest.method, uri }, inner))
