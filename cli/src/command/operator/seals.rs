@@ -74,25 +74,26 @@ pub(super) fn read(client: &Client) -> Result<(Seals, Value), CliError> {
 
 /// Waits for the nodes to enrol their new key files, and says which have not.
 pub(super) fn await_key_files(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let mut waiting = Ok(None);
+    let mut waiting = Some("`keyward operator seals list` shows whether every node has its key file.".to_owned());
     for _ in 0..ROLLOUT_POLLS {
         pause(ROLLOUT_PAUSE);
-        waiting = read(client).map(|(seals, _)| pending(&seals));
-        if matches!(waiting, Ok(None)) {
+        match read(client) {
+            Ok((seals, _)) => waiting = pending(&seals),
+            Err(error) if error.is_transient() => {}
+            // The change is made; a holder's token may lack the right to list the seals.
+            Err(_) => break,
+        }
+        if waiting.is_none() {
             break;
         }
     }
 
-    session.output.hint(match &waiting {
-        Ok(waiting) => waiting.as_deref().unwrap_or("Every node has its key file."),
-        // The change is made; a holder's token may lack the right to list the seals.
-        Err(_) => "`keyward operator seals list` shows the progress.",
-    });
+    session.output.hint(waiting.as_deref().unwrap_or("Every node has its key file."));
     session.output.hint(
         "Copy the new key files to a safe place: new backups need one of them.\n\
          A replaced key stays beside the new one as *.old.N: move it off the node, and keep it for older backups.",
     );
-    if matches!(waiting, Ok(Some(_))) { Err(CliError::Quiet(EXIT_NOT_FINISHED)) } else { Ok(()) }
+    if waiting.is_some() { Err(CliError::Quiet(EXIT_NOT_FINISHED)) } else { Ok(()) }
 }
 
 fn pending(seals: &Seals) -> Option<String> {
