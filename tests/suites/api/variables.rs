@@ -169,6 +169,7 @@ impl<'a> History<'a> {
         }
         let is_change = !changes.is_empty();
         self.model.serve(path, changes, Some(&self.people[person].name));
+        self.model.blur(path, verb);
         if let Verb::Undo(name) = verb
             && is_change
         {

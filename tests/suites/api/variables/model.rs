@@ -78,6 +78,8 @@ pub(super) struct Model {
     pub(super) known: BTreeSet<String>,
     /// The values of the variables on which the suspect has acted. No others may count as exposed.
     pub(super) handled: BTreeSet<String>,
+    /// The secret and the name of each variable that the suspect has named.
+    named: BTreeSet<(String, String)>,
     /// The values that a rotation has ended anywhere.
     pub(super) rotated: BTreeSet<String>,
 }
@@ -220,9 +222,21 @@ impl Model {
             Verb::Add(..) | Verb::Generate(_) | Verb::Remove(_) => return,
         };
 
+        self.named.extend(names.iter().map(|name| (path.to_owned(), name.to_string())));
         let present: Vec<_> = names.into_iter().filter_map(|name| self.value(path, name)).collect();
         self.handled.extend(present);
         self.handled.extend(changes.values().flatten().cloned());
+    }
+
+    /// A pruned version keeps its values without their names. So a value that moves to a name which the suspect has
+    /// used may count as seen there.
+    pub(super) fn blur(&mut self, path: &str, verb: &Verb) {
+        if let Verb::Rename(_, name) | Verb::Copy(_, _, name) = verb
+            && self.secrets[path].has_limit
+            && self.named.contains(&(path.to_owned(), name.to_string()))
+        {
+            self.handled.extend(self.value(path, name));
+        }
     }
 
     /// Notes the value that the suspect has typed or read.
