@@ -138,7 +138,6 @@ class Benchmark:
             "its *Who can*": f"who-can?path={COMMON}",
             "*Access*": "access",
             "*Search*": f"search?q={ABSENT}",
-            "*Search*, only its secrets": f"search-secrets?q={ABSENT}",
             "*Today*": "today",
             "*Rotations*": "rotations",
             "*Leases*": "leases",
