@@ -93,7 +93,7 @@ impl Search {
             Bug::CasOutsideCommand => with(&["slow-disk"], &["kv"], &["linearizability"]),
             Bug::UnwrapCheckThenDelete => with(&["delay"], &["tokens"], &["use-limit"]),
             Bug::GrantUseOutsideCommand => with(&["delay"], &["grants"], &["use-limit", "revocation"]),
-            Bug::CollectOutsideCommand => with(&["delay"], &["approvals"], &["use-limit"]),
+            Bug::CollectOutsideCommand => with(&["delay"], &["approvals"], &["use-limit", "revocation"]),
             Bug::TokenCacheStale => with(&["none"], &["tokens"], &["revocation"]),
             Bug::TransitCacheStale => with(&["none"], &["transit"], &["key-versions", "revocation"]),
             Bug::KeyringNotReloaded => with(&["none"], &["keyring"], &["key-versions"]),
