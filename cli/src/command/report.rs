@@ -19,7 +19,7 @@ use crate::error::CliError;
 use crate::shared::members::fetch;
 use crate::terminal::text::escaped;
 
-/// The exit code of `access`, `unread` and `exposure` if they are incomplete. Errors have 1 and 2.
+/// The exit code of an incomplete report whose missing rows would mean that all is well. Errors have 1 and 2.
 const INCOMPLETE: u8 = 3;
 const EXIT_CODES: &str = "Exit code: 0, or 3 if the report is incomplete; 1 or 2 for an error.";
 
@@ -52,11 +52,14 @@ pub(crate) enum Command {
     #[command(after_help = EXIT_CODES)]
     Unread(Filter),
     /// Values that have reached their maximum age
+    #[command(after_help = EXIT_CODES)]
     #[command(mut_arg("since", |since| since.help("List those not changed since then instead: 90d, 2026-01-31")))]
     Stale(Filter),
     /// Secrets without an owning team
+    #[command(after_help = EXIT_CODES)]
     Unowned(Scope),
     /// The state of rotations by owner or by secret
+    #[command(after_help = EXIT_CODES)]
     Rotations {
         /// How to group the rows
         #[arg(long, value_enum, ignore_case = true, default_value_t = RotationsBy::Owner)]
@@ -248,6 +251,6 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
     }
 
     print::report(&mut session.output, &report, is_csv)?;
-    let feeds_a_decision = ["unread", "exposure"].contains(&request.name);
+    let feeds_a_decision = walks_secrets || request.name == "exposure";
     if feeds_a_decision && summary.incomplete { Err(CliError::Quiet(INCOMPLETE)) } else { Ok(()) }
 }

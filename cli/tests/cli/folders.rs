@@ -108,6 +108,11 @@ fn a_search_that_misses_a_store_prints_the_rest_and_fails() {
         let run = fixture.run(line).expect(2);
         assert!(run.out.contains("secret/") && run.err.contains("vault/ could not be searched"), "{line}: {}", run.err);
     }
+    for report in ["stale", "unowned", "rotations"] {
+        let rest = fixture.run(&format!("report {report}")).expect(3).out;
+        assert!(rest.contains("vault/ was not fully examined"), "{report}: {rest}");
+        fixture.out(&format!("report {report} secret/"));
+    }
     fixture.run("environments -secret=vault/{env}/a").expect(2);
     let refusal = fixture.run("audit search -secret=vault/prod/").expect(2).err;
     assert_eq!(refusal.matches("some names may be missing").count(), 1, "{refusal}");
