@@ -99,6 +99,31 @@ fn a_search_of_all_mounts_includes_version_1() {
 }
 
 #[test]
+fn a_search_of_a_paused_cluster_prints_its_own_secrets() {
+    let mut fixture = Fixture::start();
+    let [original, restored] = ["original", "restored"].map(|name| Server::durable(&fixture.home.path().join(name)));
+    let token = original.initialise();
+    let store = std::mem::replace(&mut fixture.server, original);
+    let mount = format!("-path=vault -store={} -store-mount=store -token-file=token openbao", store.address);
+    for line in [
+        &format!("secrets enable {mount}"),
+        "secrets enable -path=own kv-v2",
+        "kv put own/a VENDOR=1",
+        "operator raft snapshot save backup.snap",
+    ] {
+        fixture.run_as(&token, line).expect(0);
+    }
+
+    fixture.server = restored;
+    fixture.run_as(&token, "operator restore -key-file original/seal/key backup.snap").expect(0);
+    let paused = fixture.run_as(&token, "kv search -key=VENDOR").expect(2);
+    assert!(paused.out.contains("own/a") && paused.err.contains("vault/ could not be searched"), "{}", paused.err);
+
+    fixture.run_as(&token, "operator resume").expect(0);
+    assert!(fixture.run_as(&token, "kv search -key=VENDOR").expect(0).out.contains("vault/prod/a"));
+}
+
+#[test]
 fn a_search_that_misses_a_store_prints_the_rest_and_fails() {
     let fixture = Fixture::start();
     assert_eq!(fixture.run("environments").expect(0).err, "");

@@ -443,6 +443,21 @@ fn deleted_secrets_are_found_and_undeleted_only_with_the_rights() {
 }
 
 #[test]
+fn a_large_mount_hides_no_application_of_another() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("sys/mounts/archive", &json!({ "type": "kv" })).expect(204);
+    for number in 0..1100 {
+        root.post(&format!("archive/{number}"), &json!({ "a": "b" })).expect(204);
+    }
+    root.post("secret/data/prod/webshop", &json!({ "data": { "a": "b" } })).expect(200);
+
+    let browser = Browser::log_in(&mut root, ROOT);
+    let page = browser.send(&mut root, "GET /ui/applications", "").expect(200).text();
+    assert!(page.contains("webshop") && page.contains("Not all secrets were examined"), "{page}");
+}
+
+#[test]
 fn the_page_of_deleted_secrets_says_when_it_could_not_examine_one() {
     let server = Server::dev();
     let mut root = server.client();

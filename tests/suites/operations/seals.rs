@@ -383,17 +383,24 @@ fn a_request_that_met_the_seal_is_refused_after_the_unseal() {
     let follower = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     cluster.client(follower).call("PUT", "sys/seal", None).expect(204);
 
-    let mut stream = TcpStream::connect(cluster.nodes[follower].address.trim_start_matches("http://")).unwrap();
-    let head = "POST /v1/auth/token/create HTTP/1.1\r\nhost: node\r\nconnection: close\r\ncontent-length: 2";
-    write!(stream, "{head}\r\nexpect: 100-continue\r\nx-vault-token: {}\r\n\r\n", cluster.root).unwrap();
-    let mut invitation = [0; 25];
-    stream.read_exact(&mut invitation).unwrap();
-    assert_eq!(&invitation, b"HTTP/1.1 100 Continue\r\n\r\n");
+    let body = r#"{"uri":"keyward+kv2://secret/app","value":"text"}"#;
+    let waiting = ["/v1/auth/token/create", "/api/secrets"].map(|path| {
+        let mut stream = TcpStream::connect(cluster.nodes[follower].address.trim_start_matches("http://")).unwrap();
+        let head = format!("POST {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\ncontent-length: {}", body.len());
+        let headers = format!("content-type: application/json\r\nx-vault-token: {}", cluster.root);
+        write!(stream, "{head}\r\n{headers}\r\nexpect: 100-continue\r\n\r\n").unwrap();
+        let mut invitation = [0; 25];
+        stream.read_exact(&mut invitation).unwrap();
+        assert_eq!(&invitation, b"HTTP/1.1 100 Continue\r\n\r\n");
+        stream
+    });
 
     unseal(&cluster, follower, &keys);
-    stream.write_all(b"{}").unwrap();
-    let response = std::io::read_to_string(stream).unwrap();
-    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    for mut stream in waiting {
+        stream.write_all(body.as_bytes()).unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    }
 }
 
 #[test]
