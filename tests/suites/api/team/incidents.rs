@@ -215,14 +215,18 @@ fn a_lift_keeps_the_networks_and_the_end_of_a_secret_id() {
     machine(&mut team.olga, "web");
     let limits = json!({ "cidr_list": "192.0.2.0/24", "metadata": "zone=west" });
     team.olga.post("auth/approle/role/web/secret-id", &limits).expect(200);
-    let old = data(team.olga.post("sys/machines/web/rotate", &json!({ "overlap": "0", "until": "90d" })));
+    let look_up = |team: &mut Team, login: &Value| {
+        data(team.olga.post("auth/approle/role/web/secret-id/lookup", &json!({ "secret_id": login["secret_id"] })))
+    };
+    let old =
+        data(team.olga.post("sys/machines/web/rotate", &json!({ "overlap": "0", "until": "2099-03-31T18:00:00Z" })));
+    assert_eq!(look_up(&mut team, &old)["expiration_time"], "2099-03-31T18:00:00Z");
 
     let incident = team.open("web");
     let new = team.step(&incident, "lift")["login"].take();
-    let found =
-        data(team.olga.post("auth/approle/role/web/secret-id/lookup", &json!({ "secret_id": new["secret_id"] })));
+    let found = look_up(&mut team, &new);
     assert_eq!((&found["cidr_list"], &found["metadata"]), (&json!(["192.0.2.0/24"]), &json!({ "zone": "west" })));
-    assert_eq!(new["member"]["login_until"], old["member"]["login_until"].as_str().unwrap());
+    assert_eq!(found["expiration_time"], "2099-03-31T18:00:00Z");
 }
 
 #[test]
