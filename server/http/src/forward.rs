@@ -65,7 +65,7 @@ const SECRET_HEADERS: [HeaderName; 6] = [
 /// The client's address, as seen by the forwarding node.
 pub(crate) const CLIENT: HeaderName = HeaderName::from_static("x-keyward-client");
 /// The request id that the forwarding node assigned.
-pub(crate) const REQUEST: HeaderName = HeaderName::from_static("x-keyward-request");
+const REQUEST: HeaderName = HeaderName::from_static("x-keyward-request");
 /// The URL that the client used, which its DPoP proof names. Only the forwarding node knows its own host names.
 const ADDRESS: HeaderName = HeaderName::from_static("x-keyward-address");
 /// The method that the client sent to a router, if the request came from one. Errors then use that API's format, and a
@@ -397,7 +397,7 @@ async fn try_send(
 ) -> Result<Option<Response<Body>>, ForwardReason> {
     let (body, release) = forwarded_body(line, request).ok_or(ForwardReason::NotLeader)?;
     let mut forwarded = forwarded_request(line, request, body).ok_or(ForwardReason::NotLeader)?;
-    spans::continue_on_leader(span, forwarded.headers_mut());
+    node_call::continue_trace(span, forwarded.headers_mut());
     if worker.app.is_replica() {
         forwarded.headers_mut().insert(replica::WANTS_APPLIED, HeaderValue::from_static("1"));
     }

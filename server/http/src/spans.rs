@@ -1,19 +1,14 @@
-//! The span of a request on the node that receives it, and the headers that continue it on another node.
+//! The span of a request on the node that receives it.
 
 use http::{HeaderMap, HeaderName, Request as HttpRequest, Response};
 use keyward_core::metrics::CANCELLED;
 use keyward_core::pipeline::route::Route;
 use keyward_core::request::{self, Request};
-use keyward_core::runtime::node_call::{self, NodeCall, TRACE_HEADER};
+use keyward_core::runtime::node_call::{NodeCall, TRACE_HEADER};
 use keyward_core::runtime::worker::Worker;
 use keyward_trace::{Context, Sampling, Span, TraceParent};
 
-use crate::forward::REQUEST;
-
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
-/// Repeats the id of a forwarded request, which its client cannot know, to show that a node set [`TRACE_HEADER`]. A
-/// member on an older release forwards both headers as the client wrote them.
-const TRACED_REQUEST: HeaderName = HeaderName::from_static("x-keyward-traced-request");
 
 /// The first span of a request on this node. It ends when it is dropped, which also happens if the client disconnects.
 pub(super) struct RequestSpan {
@@ -29,7 +24,7 @@ impl RequestSpan {
 
     /// Starts the span of a request from another node, which has made the sampling decision.
     pub(super) fn from_node<B>(worker: &Worker, request: &HttpRequest<B>) -> Self {
-        match span_of_node(request.headers()) {
+        match parent(request.headers(), &TRACE_HEADER) {
             Some(parent) => Self::start(worker, request, Some(parent), Sampling::Always),
             None => Self::start(worker, request, parent(request.headers(), &TRACEPARENT), Sampling::Forwarded),
         }
@@ -71,14 +66,6 @@ impl Drop for RequestSpan {
     }
 }
 
-/// Makes `span` the parent of the leader's span for the forwarded request with these headers.
-pub(super) fn continue_on_leader(span: &Span, headers: &mut HeaderMap) {
-    if let Some(id) = span.ids().and_then(|_| headers.get(REQUEST).cloned()) {
-        headers.insert(TRACED_REQUEST, id);
-        node_call::continue_trace(span, headers);
-    }
-}
-
 /// Names the current span after the endpoint of `request`. Of a router's subrequests, the first gives the name.
 pub(super) fn describe(worker: &Worker, request: &Request) {
     if let Some(context) = Context::current().filter(Context::is_recorded) {
@@ -94,11 +81,6 @@ pub(super) fn describe_call(call: &NodeCall) {
     }
 }
 
-/// Returns the span that the sending node records. A call between nodes has no request id, and no headers of a client.
-fn span_of_node(headers: &HeaderMap) -> Option<TraceParent> {
-    parent(headers, &TRACE_HEADER).filter(|_| headers.get(TRACED_REQUEST) == headers.get(REQUEST))
-}
-
 /// Several headers are as invalid as a malformed one.
 fn parent(headers: &HeaderMap, name: &HeaderName) -> Option<TraceParent> {
     request::first_header(headers, name)?;
@@ -112,38 +94,18 @@ fn parent(headers: &HeaderMap, name: &HeaderName) -> Option<TraceParent> {
 mod tests {
     use std::sync::Arc;
 
-    use http::HeaderValue;
     use keyward_model::{SeededEntropy, SystemClock};
     use keyward_trace::{Tracer, Value};
 
     use super::*;
 
-    fn recorded_span() -> (Arc<Tracer>, Span) {
-        let tracer = Tracer::new(1.0, Arc::new(SystemClock), Arc::new(SeededEntropy::new(1)));
-        let span = tracer.request(None, Sampling::Client, || true);
-        (tracer, span)
-    }
-
     #[test]
     fn abandoned_request_is_marked_as_failed() {
-        let (tracer, span) = recorded_span();
+        let tracer = Tracer::new(1.0, Arc::new(SystemClock), Arc::new(SeededEntropy::new(1)));
+        let span = tracer.request(None, Sampling::Client, || true);
         drop(RequestSpan { span, status: CANCELLED });
         let data = tracer.take_batch().remove(0);
         assert_eq!(data.attributes, [("http.response.status_code", Value::Number(499))]);
         assert!(data.error.is_some());
-    }
-
-    #[test]
-    fn client_of_an_older_node_cannot_pass_for_a_node() {
-        let (_, span) = recorded_span();
-        let mut headers = HeaderMap::new();
-        node_call::continue_trace(&span, &mut headers);
-        assert!(span_of_node(&headers).is_some());
-        headers.insert(REQUEST, HeaderValue::from_static("assigned by the node"));
-        assert_eq!(span_of_node(&headers), None);
-        headers.insert(TRACED_REQUEST, HeaderValue::from_static("guessed"));
-        assert_eq!(span_of_node(&headers), None);
-        continue_on_leader(&span, &mut headers);
-        assert_eq!(span_of_node(&headers), span.ids());
     }
 }
