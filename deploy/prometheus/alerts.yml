@@ -180,7 +180,7 @@ groups:
           runbook: docs/operate/runbooks.md#a-certificate-is-not-trusted
 
       - alert: KeywardDeadline
-        # The other subjects have alerts that also work with earlier releases.
+        # The other subjects have alerts of their own.
         expr: keyward_deadline_due{of!~"api|node|issuer|previous_root"} > 0
         labels: {severity: warning}
         annotations:

@@ -235,7 +235,7 @@ impl BackupStatus {
             || self.rehearsal.as_ref().is_some_and(|last| last.proves_a_present_key(reader))
     }
 
-    /// The history that new backups belong to. An older leader drops `reset`, but keeps the name of the last backup.
+    /// The history that new backups belong to. A stored status may lack `reset`, but has the last backup's name.
     pub(crate) fn history(&self) -> u32 {
         let of_last = self.scheduled.as_ref().map_or(0, CompletedBackup::history);
         self.reset.map_or(0, |reset| reset.history).max(of_last)

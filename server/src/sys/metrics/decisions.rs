@@ -105,7 +105,7 @@ impl Collector {
     pub(super) fn proofs(&mut self, app: &App) {
         let proofs = app.state::<Proofs>();
         self.counters_by("step", "dpop_failures", "Rejected DPoP proofs, by failed check", proofs.failures());
-        // Alert rules of earlier releases take any increase of this metric for a replayed proof.
+        // The alert takes any increase of this metric for a replayed proof.
         self.counters("replay_detected", "Replayed DPoP proofs", [([("kind", "dpop")], proofs.replayed.get())]);
         self.gauge("replay_store_entries", "DPoP proofs in the replay cache", proofs.cached_count());
         let failing = keyward_auth::external::failing_sources(app);

@@ -108,7 +108,7 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// The bytes that precede the backup in a restore. Empty without lists, so that older servers accept the request.
+/// The bytes that precede the backup in a restore. Empty without lists.
 ///
 /// # Errors
 /// The encoder fails, which does not happen in practice.
