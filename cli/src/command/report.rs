@@ -235,8 +235,8 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
     // A misspelt name or a missing right must not read as "nothing needs attention".
     let walks_secrets = ["unread", "stale", "unowned", "rotations"].contains(&request.name);
     if walks_secrets && summary.checked == 0 && (prefix.or(owner).is_some() || !summary.notes.is_empty()) {
-        let hints = summary.gaps.iter().chain(&summary.notes).map(|note| escaped(note));
-        let hints: Vec<_> = std::iter::once("check the path and the owner".into()).chain(hints).collect();
+        let advice = "check the path and the owner".to_owned();
+        let hints: Vec<_> = summary.gaps.iter().chain([&advice]).chain(&summary.notes).map(|it| escaped(it)).collect();
         return Err(CliError::Absent("found no secret to check".into(), Some(hints.join("\n"))));
     }
     if request.name == "certificates" && summary.checked == 0 && (prefix.is_some() || !summary.notes.is_empty()) {
