@@ -265,6 +265,15 @@ fn an_edit_names_a_variable_that_both_have_changed() {
 }
 
 #[test]
+fn an_edit_keeps_a_variable_that_another_refers_to() {
+    let home = shop();
+    home.out("set URL=db://${A}");
+    assert!(edit(&home, "sed -i /^A=/d $1").expect(1).err.contains("refers to `${A}`"));
+    edit(&home, "sed -i /^B=/d $1").expect(0);
+    assert_eq!(data(&home, "dev/shop"), json!({ "A": "a", "URL": "db://${A}" }));
+}
+
+#[test]
 fn a_syntax_error_reopens_the_editor_with_the_text() {
     let home = shop();
     edit(&home, r#"if grep -q 'line 4' $1; then echo "d'" >> $1; else echo "C='c" >> $1; fi"#).expect(0);

@@ -148,7 +148,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     if arguments.key.is_none() && arguments.name.is_of_project(session) {
         let variable = Target::default().with(arguments.force).variable(session, &arguments.name.path)?;
         let client = session.client()?.plain();
-        let done = rollback_variable(session, &client, &variable, arguments.version);
+        let done = rollback_variable(session, &client, &variable, arguments);
         return done.map_err(|error| arguments.name.unless_mount(session, error));
     }
 
@@ -157,7 +157,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     if arguments.key.is_none()
         && let Some(variable) = Variable::find(session, &read, &arguments.name)?
     {
-        return rollback_variable(session, &read, &variable, arguments.version);
+        return rollback_variable(session, &read, &variable, arguments);
     }
 
     let Some(version) = arguments.version else {
@@ -214,9 +214,9 @@ fn rollback_variable(
     session: &mut Session,
     client: &Client,
     variable: &Variable,
-    version: Option<u64>,
+    arguments: &Rollback,
 ) -> Result<(), CliError> {
-    let Some(version) = version else { return variable.undo(session, client, Force::default()) };
+    let Some(version) = arguments.version else { return variable.undo(session, client, arguments.force) };
     variable.require_current()?;
     rollback_key(session, client, &variable.secret.clone().versioned()?, &variable.key, version)
 }

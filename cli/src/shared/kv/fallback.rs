@@ -18,6 +18,7 @@ use super::update::{self, Changes, GENERATED_DIGITS, KEY_EXISTS, OUTDATED};
 use super::variable::Variable;
 use crate::error::CliError;
 use crate::session::Session;
+use crate::shared::confirm::Force;
 use crate::terminal::input;
 
 /// Sets, generates and removes variables as the server's `edit` does, and reports the result.
@@ -28,7 +29,7 @@ pub(crate) fn edit(session: &mut Session, client: &Client, secret: &SecretPath, 
     }
 
     let read = if edit.existing.is_some() { update::values } else { update::names };
-    update::apply(session, client, secret, read, &|current| {
+    update::apply(session, client, secret, read, Force::GIVEN, &|current| {
         let mut changes = Changes::new();
         let mut conflicts = Vec::new();
         for (key, change) in &edit.variables {
@@ -111,7 +112,7 @@ pub(crate) fn copy(
         true => Ok(Changes::from([(from.key.clone(), None)])),
         false => Err(CliError::Absent(format!("somebody has changed {} meanwhile", from.name()), None)),
     };
-    update::apply(session, client, &to.secret, update::values, &|current| {
+    update::apply(session, client, &to.secret, update::values, Force::GIVEN, &|current| {
         let mut changes = if is_rename { removal(current)? } else { Changes::new() };
         match current.get(&to.key) {
             Some(old) if *old == value => {}
@@ -124,7 +125,7 @@ pub(crate) fn copy(
     if !is_move || is_rename {
         return Ok(());
     }
-    update::apply(session, client, &from.secret, update::values, &removal)
+    update::apply(session, client, &from.secret, update::values, Force::GIVEN, &removal)
         .inspect_err(|_| session.output.hint(&format!("{} was copied, but not removed", from.name())))
 }
 

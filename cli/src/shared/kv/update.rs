@@ -155,6 +155,7 @@ pub(crate) fn apply(
     client: &Client,
     secret: &SecretPath,
     read: Reader,
+    force: Force,
     decide: &dyn Fn(&Data) -> Result<Changes, CliError>,
 ) -> Result<(), CliError> {
     let mut retries = 0;
@@ -168,7 +169,7 @@ pub(crate) fn apply(
         }
 
         let change = Edit { expected_version: (secret.engine == Engine::V2).then_some(number), ..to_edit(&changes) };
-        let result = match edit(session, client, secret, change, Force::GIVEN)? {
+        let result = match edit(session, client, secret, change, force)? {
             Some(result) => result,
             None => fallback::write(session, client, secret, number, &before, &changes)?,
         };

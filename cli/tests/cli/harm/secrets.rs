@@ -125,6 +125,36 @@ fn a_variable_that_another_refers_to_stays() {
         case("keyward unset -secret=secret/a PASS", "keyward unset -secret=secret/a FREE"),
         case("keyward kv move secret/a#PASS secret/b#PASS", "keyward kv move secret/a#FREE secret/b#FREE"),
         case("keyward rename -secret=secret/a PASS WORD", "keyward unset -secret=secret/a URL HOST"),
+        case("keyward kv patch -remove-data=PASS secret/a", "keyward kv patch -remove-data=FREE secret/a"),
+    ]);
+}
+
+#[test]
+fn a_copy_and_an_undo_leave_no_referred_variable_behind() {
+    let copy = |harmful, harmless| Case {
+        prepare: "keyward kv put -force secret/dev PASS=1 'URL=db://${PASS}' 'OWN=${HOME}' 'LOG=${PASS:-0}'
+            keyward kv put -force secret/a A=1",
+        harmful,
+        refusal: "`URL` refers to `${PASS}`, which secret/a would lack",
+        state: "keyward kv get -format=json -field=data secret/a",
+        harmless,
+    };
+    let undo = |harmful| Case {
+        prepare: "keyward kv metadata delete -force secret/a
+            keyward kv put secret/a PASS=1 B=1 'URL=db://${PASS}'
+            keyward kv put -force secret/a WORD=1 B=2 'URL=db://${WORD}'",
+        ..copy(harmful, "keyward undo -secret=secret/a B")
+    };
+    check_at_home(&[
+        copy("keyward copy secret/dev secret/a URL", "keyward copy secret/dev secret/a OWN LOG"),
+        copy("keyward kv copy secret/dev#URL secret/a#DB", "keyward copy secret/dev secret/a URL PASS"),
+        Case {
+            prepare: "keyward secrets enable -path=flat -version=1 kv; keyward kv put flat/dev KEY=1 'API=${KEY}'",
+            refusal: "`API` refers to `${KEY}`",
+            ..copy("keyward copy flat/dev secret/a API", "keyward copy -keep flat/dev secret/b API")
+        },
+        undo("keyward undo -secret=secret/a URL"),
+        undo("keyward kv rollback secret/a#URL"),
     ]);
 }
 

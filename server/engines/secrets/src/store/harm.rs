@@ -3,16 +3,17 @@
 //! Each finding says what would be lost and gives the safe command. It names keys and readers only to a caller who may
 //! know them, and is made before the command, so it guards against mistakes and not against a concurrent writer.
 
+mod references;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_core::authorization::secret::{
-    Authorization, Change, Lifecycle, Read, ReadMetadata, Reason, VersionSelector,
+    Authorization, Change, Lifecycle, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
-use keyward_dotenv::needed_references;
 use keyward_kv::changes::{Cause, LastChange};
 use keyward_kv::keys::{each_member, is_kept, members};
 use keyward_kv::{Client, CustomMetadata, SecretRecord};
@@ -152,7 +153,12 @@ impl Harm {
                 self.note_emptied_in(change, &present, &empty_keys(data.expose()));
                 Ok(())
             }
-            Change::Patch { data, .. } => self.note_emptied(change, &empty_keys(data.expose())).await,
+            Change::Patch { data, .. } => {
+                let given = members(data.expose());
+                let removed = given.iter().filter(|(_, value)| value.text() == "null").map(|(name, _)| &**name);
+                self.note_referred(change, &removed.collect(), &|key| given.contains_key(key)).await?;
+                self.note_emptied(change, &empty_keys(data.expose())).await
+            }
             Change::SetKeys { keys, .. } => {
                 let given = keys.iter().filter_map(|(name, edit)| Some((name, edit.value.as_ref()?.expose())));
                 let empty = given.filter(|(_, value)| Self::is_empty(value)).map(|(name, _)| name.clone());
@@ -248,36 +254,6 @@ impl Harm {
             && let Some(present) = present(write).await?
         {
             self.note_emptied_in(write, &present, empty);
-        }
-        Ok(())
-    }
-
-    /// Examines an edit that removes the keys `removed`. `is_edited` selects the keys that get new values.
-    ///
-    /// # Errors
-    /// As [`Harm::note_change`].
-    pub async fn note_referred(
-        &mut self,
-        write: &Authorization<'_, Change>,
-        removed: &BTreeSet<&str>,
-        is_edited: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Refusal> {
-        let present = if removed.is_empty() { None } else { present(write).await? };
-        let Some(present) = present.filter(|it| it.is_readable) else { return Ok(()) };
-
-        let values = members(present.bytes());
-        for (key, value) in values.iter().filter(|(key, _)| !is_edited(key) && !removed.contains(&***key)) {
-            // The finding would tell a writer a part of the value.
-            if let Some(gone) =
-                needed_references(value.text()).find(|it| removed.contains(it) && values.contains_key(*it))
-                && write.may_read(Some(key))?
-            {
-                self.note(format!(
-                    "{} in {} refers to `${{{gone}}}`: first change that; `keyward kv copy` gives a variable a second name",
-                    listed([key.to_string()]),
-                    name(write)
-                ));
-            }
         }
         Ok(())
     }
@@ -560,12 +536,14 @@ fn survivors(
 
 /// `None` if readers get nothing. It counts as readable if the caller may know its keys. No read is counted.
 async fn present(change: &Authorization<'_, Change>) -> Result<Option<EditBase>, Refusal> {
-    let may_list = match change.authorizer() {
-        Some(_) if is_kv1(change.mount()) => change.may(&Read::new(VersionSelector::Current, Reason::Disclose)),
-        Some(_) => keys::may_list_names(change),
-        None => true,
-    };
-    current(change, may_list).await
+    current(change, may_list(change)).await
+}
+
+fn may_list(secret: &Authorization<'_, impl SecretOperation>) -> bool {
+    if is_kv1(secret.mount()) {
+        return secret.may(&Read::new(VersionSelector::Current, Reason::Disclose));
+    }
+    keys::may_list_names(secret)
 }
 
 async fn current<O>(change: &Authorization<'_, O>, may_list: bool) -> Result<Option<EditBase>, Refusal> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{
-    Authorization, Authorizer, Change, KvRoute, OperatorAuthorization, Read, ReadMetadata, SecretOperation,
+    Authorization, Authorizer, KvRoute, OperatorAuthorization, Read, ReadMetadata, SecretOperation,
 };
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
@@ -178,8 +178,8 @@ fn has_names_entry(caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Re
 }
 
 /// Whether the caller of a change may read the names of the secret's keys.
-pub(super) fn may_list_names(change: &Authorization<'_, Change>) -> bool {
-    change.may(&BY_SUBKEYS) || change.may(&BY_DATA)
+pub(super) fn may_list_names(secret: &Authorization<'_, impl SecretOperation>) -> bool {
+    secret.may(&BY_SUBKEYS) || secret.may(&BY_DATA)
 }
 
 pub(super) fn names(value: &[u8]) -> Vec<String> {

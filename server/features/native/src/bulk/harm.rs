@@ -3,6 +3,8 @@
 //! Rules name paths, so they do not follow a secret that moves. An entry is a rule that gives a holder a level of access
 //! to a path, as `keyward access list` shows it.
 
+use std::collections::BTreeMap;
+
 use keyward_api::team::Level;
 use keyward_api::variables::Existing;
 use keyward_cedar::{Action, Name, RuleScope};
@@ -12,11 +14,12 @@ use keyward_core::pipeline::names;
 use keyward_core::pipeline::team::{ENTRY_PREFIX, allow_command};
 use keyward_core::request::access::AccessRequest;
 use keyward_model::secret_uri::unescape;
-use keyward_model::text::listed;
+use keyward_model::text::{listed, quoted};
 use keyward_policy::{Capabilities, Operation};
 use keyward_secrets::store::Harm;
 
 use super::decide::Authorized;
+use super::edit::AuthorizedEdit;
 use super::input::edit::{Verb, Whole};
 
 /// Adds the harm of one operation.
@@ -35,11 +38,8 @@ pub(super) async fn examine(harm: &mut Harm, operation: &Authorized<'_>) -> Resu
             if let (Some(Whole::Undo), Some(read), None) = (&edit.edit.whole, &edit.whole, edit.edit.expected) {
                 harm.note_undo(read).await?;
             }
-            let advice = "use `keyward kv copy`, give them the new name, and then `keyward unset`";
-            let renaming = edit.edit.renamed().next().map(|_| &edit.write);
-            for source in renaming.into_iter().chain(&edit.removal) {
-                harm.note_use(source, advice).await?;
-            }
+            note_moves(harm, edit).await?;
+            note_sources(harm, edit).await?;
 
             let variables = &edit.edit.variables;
             let removed =
@@ -69,6 +69,44 @@ pub(super) async fn examine(harm: &mut Harm, operation: &Authorized<'_>) -> Resu
         }
         _ => Ok(()),
     }
+}
+
+/// Notes the use of the secrets in which variables lose their names.
+async fn note_moves(harm: &mut Harm, edit: &AuthorizedEdit<'_>) -> Result<(), Refusal> {
+    for (secret, is_same) in [(Some(&edit.write), true), (edit.removal.as_ref(), false)] {
+        let moved = edit.edit.variables.iter().find_map(|(name, variable)| match &variable.verb {
+            Verb::Move(source) if source.is_same_secret == is_same => Some((name, source)),
+            _ => None,
+        });
+        let Some((secret, (name, source))) = secret.zip(moved) else { continue };
+        let from = quoted(&format!("{}#{}", source.secret.path, source.key));
+        let to = quoted(&format!("{}#{name}", edit.edit.secret.path));
+        let advice = format!("use `keyward kv copy {from} {to}`, give them the new name, and then `keyward unset`");
+        harm.note_use(secret, &advice).await?;
+    }
+    Ok(())
+}
+
+/// Notes the stored values that would arrive without a variable that they refer to.
+async fn note_sources(harm: &mut Harm, edit: &AuthorizedEdit<'_>) -> Result<(), Refusal> {
+    let variables = &edit.edit.variables;
+    let is_written = |key: &str| variables.get(key).is_some_and(|it| !matches!(it.verb, Verb::Remove));
+    let mut copied = BTreeMap::<_, Vec<_>>::new();
+    for (name, source) in edit.edit.sources() {
+        let Some((variable, read)) = variables.get(name).zip(edit.reads.get(name)) else { continue };
+        if variable.existing == Existing::Keep {
+            continue;
+        }
+        if matches!(variable.verb, Verb::Undo(_)) || source.version != VersionSelector::Current {
+            harm.note_restored(read, &edit.write, &is_written).await?;
+        } else if !source.is_same_secret {
+            copied.entry(&source.secret.path).or_default().push(read);
+        }
+    }
+    for reads in copied.values() {
+        harm.note_copied(reads, &edit.write, &is_written).await?;
+    }
+    Ok(())
 }
 
 /// Notes the entries and denials that cover the source of a move, and have no equal at its destination.
