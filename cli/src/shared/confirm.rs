@@ -12,6 +12,9 @@ use crate::error::CliError;
 use crate::terminal::input;
 use crate::terminal::output::Output;
 
+/// The words with which a refusal ends.
+pub(crate) const UNCHANGED: &str = "nothing was changed";
+
 /// The flag that answers a question in advance, and whether it was given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flag {
@@ -37,14 +40,14 @@ pub(crate) fn confirm(text: &str, flag: Flag) -> Result<(), CliError> {
 
     let text = text.lines().map(printable).collect::<Vec<_>>().join("\n  ");
     if !input::is_interactive() {
-        return Err(CliError::Usage(format!("{text}\n  nothing was changed; {advice}")));
+        return Err(CliError::Usage(format!("{text}\n  {UNCHANGED}; {advice}")));
     }
 
     let answer = input::line(&format!("{text}\n{question} [y/N]"))?;
     if matches!(answer.to_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }
-    Err(CliError::Usage("nothing was changed".into()))
+    Err(CliError::Usage(UNCHANGED.into()))
 }
 
 /// The flag `-force` of a command that may be refused for its harm.

@@ -274,6 +274,20 @@ fn an_edit_keeps_a_variable_that_another_refers_to() {
 }
 
 #[test]
+fn a_copy_that_stops_at_a_later_secret_says_what_it_has_written() {
+    let home = shop();
+    home.out("kv put secret/dev/web HOST=h URL=${HOST}");
+    home.write("keyward.env", "@environment=dev\n*=secret/{env}/shop\n*=secret/{env}/web\n");
+    let refusal = home.run("copy dev staging A URL").expect(1).err;
+    assert!(refusal.contains("the earlier secrets are written") && !refusal.contains("nothing"), "{refusal}");
+    assert_eq!(data(&home, "staging/shop")["A"], "a");
+
+    // A value that is there already loses nothing.
+    home.out("copy -force dev staging URL");
+    home.out("copy dev staging URL");
+}
+
+#[test]
 fn a_syntax_error_reopens_the_editor_with_the_text() {
     let home = shop();
     edit(&home, r#"if grep -q 'line 4' $1; then echo "d'" >> $1; else echo "C='c" >> $1; fi"#).expect(0);

@@ -85,7 +85,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         let harm = update::reserved(session, &client, &secret, effect.added.iter(), is_mapping);
         let decide = |current: &Data| without_conflicts(&original, current, &changes, arguments.force);
         let stored = arguments.force.confirm_all(&harm);
-        // The editor has shown every value, but a removed variable may be needed by another.
+        // The editor has shown every value, so only a removal is a reason to have the server check.
         let force = if effect.removed.is_empty() { Force::GIVEN } else { arguments.force };
         match stored.and_then(|()| update::apply(session, &client, &secret, update::values, force, &decide)) {
             // A person must not lose the text.

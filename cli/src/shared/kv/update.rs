@@ -14,7 +14,7 @@ use super::folder::{self, Data, Version};
 use super::operation::{Edit, Operation, Verb};
 use crate::error::{CliError, additions, rule};
 use crate::session::Session;
-use crate::shared::confirm::Force;
+use crate::shared::confirm::{Force, UNCHANGED};
 use crate::shared::project;
 use crate::terminal::input;
 use crate::terminal::text::escaped;
@@ -140,8 +140,14 @@ pub(crate) fn edit_each(
         }
     }
 
-    for (secret, change) in edits {
-        match edit(session, client, secret, change.clone(), force)? {
+    for (index, (secret, change)) in edits.iter().enumerate() {
+        let result = edit(session, client, secret, change.clone(), force).map_err(|error| match error {
+            CliError::Usage(text) if index > 0 => {
+                CliError::Usage(text.replace(UNCHANGED, "the earlier secrets are written, but not this one"))
+            }
+            error => error,
+        });
+        match result? {
             Some(result) => report(session, secret, &result)?,
             None => fallback::edit(session, client, secret, change)?,
         }

@@ -151,7 +151,13 @@ fn a_copy_and_an_undo_leave_no_referred_variable_behind() {
         Case {
             prepare: "keyward secrets enable -path=flat -version=1 kv; keyward kv put flat/dev KEY=1 'API=${KEY}'",
             refusal: "`API` refers to `${KEY}`",
-            ..copy("keyward copy flat/dev secret/a API", "keyward copy -keep flat/dev secret/b API")
+            ..copy("keyward copy flat/dev secret/a API", "keyward copy flat/dev secret/b")
+        },
+        copy("keyward copy -keep secret/dev secret/a URL", "keyward copy -keep secret/dev secret/a LOG"),
+        Case {
+            refusal: "which secret/new would lack",
+            state: "keyward kv list secret",
+            ..copy("keyward copy secret/dev secret/new URL", "keyward copy secret/dev secret/other OWN")
         },
         undo("keyward undo -secret=secret/a URL"),
         undo("keyward kv rollback secret/a#URL"),

@@ -77,7 +77,7 @@ pub use self::erasure::ErasurePlan;
 pub use self::exposed::{ExposedVersion, KeyDigests};
 pub(crate) use self::external::SEND_MAX;
 pub use self::fetched::Fetched;
-pub use self::harm::Harm;
+pub use self::harm::{Arrival, Harm};
 pub use self::keys::{KeyAge, ReadNames};
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};

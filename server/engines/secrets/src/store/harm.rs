@@ -22,6 +22,7 @@ use keyward_model::{Id, Timestamp};
 use keyward_usage::{Counted, DEPENDENCE_DAYS, READ_IS_USE_S, SecretKey, SecretReads, SubjectReads, Subjects, holders};
 use keyward_wire::json::Raw;
 
+pub use self::references::Arrival;
 use super::credentials::Classifier;
 use super::{EditBase, Fetched, SecretStore, edit, is_kv1, keys, leaked, rows, write};
 

@@ -16,7 +16,7 @@ use keyward_core::request::access::AccessRequest;
 use keyward_model::secret_uri::unescape;
 use keyward_model::text::{listed, quoted};
 use keyward_policy::{Capabilities, Operation};
-use keyward_secrets::store::Harm;
+use keyward_secrets::store::{Arrival, Harm};
 
 use super::decide::Authorized;
 use super::edit::AuthorizedEdit;
@@ -81,7 +81,9 @@ async fn note_moves(harm: &mut Harm, edit: &AuthorizedEdit<'_>) -> Result<(), Re
         let Some((secret, (name, source))) = secret.zip(moved) else { continue };
         let from = quoted(&format!("{}#{}", source.secret.path, source.key));
         let to = quoted(&format!("{}#{name}", edit.edit.secret.path));
-        let advice = format!("use `keyward kv copy {from} {to}`, give them the new name, and then `keyward unset`");
+        let flag = if edit.edit.variables[name].existing == Existing::Replace { " -overwrite" } else { "" };
+        let advice =
+            format!("use `keyward kv copy{flag} {from} {to}`, give them the new name, and then `keyward unset`");
         harm.note_use(secret, &advice).await?;
     }
     Ok(())
@@ -94,17 +96,15 @@ async fn note_sources(harm: &mut Harm, edit: &AuthorizedEdit<'_>) -> Result<(), 
     let mut copied = BTreeMap::<_, Vec<_>>::new();
     for (name, source) in edit.edit.sources() {
         let Some((variable, read)) = variables.get(name).zip(edit.reads.get(name)) else { continue };
-        if variable.existing == Existing::Keep {
-            continue;
-        }
+        let arrival = Arrival { read, name, replaces: variable.existing == Existing::Replace };
         if matches!(variable.verb, Verb::Undo(_)) || source.version != VersionSelector::Current {
-            harm.note_restored(read, &edit.write, &is_written).await?;
+            harm.note_restored(arrival, &edit.write, &is_written).await?;
         } else if !source.is_same_secret {
-            copied.entry(&source.secret.path).or_default().push(read);
+            copied.entry(&source.secret.path).or_default().push(arrival);
         }
     }
-    for reads in copied.values() {
-        harm.note_copied(reads, &edit.write, &is_written).await?;
+    for arrivals in copied.values() {
+        harm.note_copied(arrivals, &edit.write, &is_written).await?;
     }
     Ok(())
 }

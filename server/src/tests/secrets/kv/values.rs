@@ -26,6 +26,24 @@ fn a_copy_of_all_versions_needs_the_right_to_read_each() {
 }
 
 #[test]
+fn the_refusal_of_an_undo_tells_nothing_of_a_version_that_the_caller_may_not_read() {
+    on_a_node(async |worker, _| {
+        for data in [json!({ "PASS": "1", "URL": "${PASS}" }), json!({ "URL": "x" })] {
+            root(worker, "POST", "secret/data/prod/db", &json!({ "data": data })).await;
+        }
+        token(worker, "current", r#"path "secret/data/prod/*" { capabilities = ["patch"] }"#).await;
+        token(worker, "key", "").await;
+        rule(worker, "allow", "current", &["read"], "secret/prod/*", json!({ "aliases": ["current"] })).await;
+        rule(worker, "allow", "key", &["read"], "secret/prod/db#URL", Value::Null).await;
+        root(worker, "POST", "auth/token/create", &json!({ "id": "app", "policies": ["current", "key"] })).await;
+
+        let undo = json!({ "op": "edit", "uri": uri("prod/db"), "variables": { "URL": { "undo": true } } });
+        assert_eq!(bulk(worker, "root", undo.clone()).await, 409);
+        assert_eq!(bulk(worker, "app", undo).await, 200);
+    });
+}
+
+#[test]
 fn a_version_that_the_same_batch_makes_old_is_not_copied() {
     on_a_node(async |worker, _| {
         write(worker, "prod/db", &["first"]).await;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector};
+use keyward_core::authorization::secret::{Authorization, Change, Read, Reason, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_dotenv::needed_references;
 use keyward_kv::changes::Previous;
@@ -13,6 +13,18 @@ use keyward_model::text::listed;
 
 use super::{Harm, current, may_list, name, present};
 use crate::store::SecretStore;
+use crate::store::write::exists;
+
+/// A stored value that an edit writes.
+#[derive(Clone, Copy)]
+pub struct Arrival<'a, 'b> {
+    /// Names its key in the source.
+    pub read: &'a Authorization<'b, Read>,
+    /// Its key in the edited secret.
+    pub name: &'a str,
+    /// Whether it is written also if that key has a value.
+    pub replaces: bool,
+}
 
 impl Harm {
     /// Examines an edit that removes the keys `removed`. `is_edited` selects the keys that get new values.
@@ -45,32 +57,33 @@ impl Harm {
         Ok(())
     }
 
-    /// Examines an edit that takes stored values from one secret. `reads` name their keys, all in the current version.
-    /// `is_written` selects the keys that the edit sets.
+    /// Examines an edit that takes stored values from the current version of one secret. `is_written` selects the keys
+    /// that the edit sets.
     ///
     /// # Errors
     /// As [`Harm::note_change`].
     pub async fn note_copied(
         &mut self,
-        reads: &[&Authorization<'_, Read>],
+        arrivals: &[Arrival<'_, '_>],
         write: &Authorization<'_, Change>,
         is_written: &dyn Fn(&str) -> bool,
     ) -> Result<(), Refusal> {
-        let Some(first) = reads.first() else { return Ok(()) };
-        let Some(source) = current(first, true).await?.filter(|it| it.is_readable) else { return Ok(()) };
-        self.note_left_behind(source.bytes(), reads, write, is_written).await
+        let Some(first) = arrivals.first() else { return Ok(()) };
+        let Some(source) = current(first.read, true).await?.filter(|it| it.is_readable) else { return Ok(()) };
+        self.note_left_behind(source.bytes(), arrivals, write, is_written).await
     }
 
-    /// Like [`Harm::note_copied`], for the value in the version that `read` names, or else the one of an undo.
+    /// Like [`Harm::note_copied`], for the value in the version that its read names, or else the one of an undo.
     ///
     /// # Errors
     /// As [`Harm::note_change`].
     pub async fn note_restored(
         &mut self,
-        read: &Authorization<'_, Read>,
+        arrival: Arrival<'_, '_>,
         write: &Authorization<'_, Change>,
         is_written: &dyn Fn(&str) -> bool,
     ) -> Result<(), Refusal> {
+        let read = arrival.read;
         let Read { version, key: Some(key), .. } = read.operation() else { return Ok(()) };
         let now = read.worker().app.barrier.effective_now();
         let earlier = SecretStore::ask_log(read, |record, undos, open| {
@@ -85,34 +98,44 @@ impl Harm {
 
         // Without such a value or the right to it, the edit fails with its own error.
         let Ok(Some((number, value))) = earlier.await else { return Ok(()) };
-        if !read.may(&Read { version: VersionSelector::Number(number), ..read.operation().clone() }) {
+        // The finding tells of another key in that version.
+        if !read.may(&Read::new(VersionSelector::Number(number), Reason::Disclose)) {
             return Ok(());
         }
-        self.note_left_behind(value.expose(), &[read], write, is_written).await
+        self.note_left_behind(value.expose(), &[arrival], write, is_written).await
     }
 
     async fn note_left_behind(
         &mut self,
         source: &[u8],
-        reads: &[&Authorization<'_, Read>],
+        arrivals: &[Arrival<'_, '_>],
         write: &Authorization<'_, Change>,
         is_written: &dyn Fn(&str) -> bool,
     ) -> Result<(), Refusal> {
         let source = members(source);
         let mut behind = Vec::new();
-        for (key, value) in reads.iter().filter_map(|read| source.get_key_value(read.operation().key.as_deref()?)) {
+        for arrival in arrivals {
+            let key = arrival.read.operation().key.as_deref();
+            let Some((key, value)) = key.and_then(|key| source.get_key_value(key)) else { continue };
             let needed = needed_references(value.text()).filter(|it| source.contains_key(*it) && !is_written(it));
-            behind.extend(needed.map(|needed| (key, needed)));
+            behind.extend(needed.map(|needed| (arrival, key, needed)));
         }
-        if behind.is_empty() || !reads.first().is_some_and(|read| may_list(read)) {
+        if !behind.first().is_some_and(|(arrival, ..)| may_list(arrival.read) && may_list(write)) {
             return Ok(());
         }
 
-        let Some(present) = present(write).await?.filter(|it| it.is_readable) else { return Ok(()) };
-        let values = members(present.bytes());
-        if let Some((key, needed)) = behind.into_iter().find(|(_, needed)| !values.contains_key(*needed)) {
+        let present = present(write).await?;
+        let values = match &present {
+            Some(present) if present.is_readable => members(present.bytes()),
+            None if matches!(exists(write).await, Ok(false)) => members(b"{}"),
+            _ => return Ok(()),
+        };
+        behind.retain(|(arrival, _, needed)| {
+            !values.contains_key(*needed) && (arrival.replaces || !values.contains_key(arrival.name))
+        });
+        if let Some((_, key, needed)) = behind.first() {
             self.note(format!(
-                "{} refers to `${{{needed}}}`, which {} would lack: first set that",
+                "{} refers to `${{{needed}}}`, which {} would lack: first set that, unless another secret provides it",
                 listed([key.to_string()]),
                 name(write)
             ));
