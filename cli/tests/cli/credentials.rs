@@ -52,16 +52,17 @@ fn a_created_token_has_only_its_policy_and_ends_with_its_creator() {
     ));
 }
 
-/// A lookup rounds as Vault does, and so shows up to 1.5 s too little. A new token's duration is rounded up.
+/// It starts from the login's end, because a lookup's `ttl` is up to 1.5 s too small, as in Vault.
 #[test]
 fn a_created_token_shows_no_more_time_than_its_login_has() {
     script(&format!(
         r#"{OLGA}
         export KEYWARD_TOKEN="$(cat olga.token)"
         duration() {{ keyward token create -policy=default -format=json "$@" | grep -o 'lease_duration": *[1-9][0-9]*' | tr -dc 0-9; }}
-        left=$(keyward token lookup -field=ttl)
-        [ "$(duration)" -le $((left + 2)) ]
-        [ "$(duration -orphan)" -gt $((left + 2)) ]
+        end=$(keyward token lookup -field=expire_time)
+        left=$(($(date -d "$end" +%s) - $(date +%s)))
+        [ "$(duration)" -le $((left + 1)) ]
+        [ "$(duration -orphan)" -gt $((left + 1)) ]
         [ "$(duration -ttl=1m)" = 60 ]"#
     ));
 }
