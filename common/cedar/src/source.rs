@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use keyward_model::text::without_mark;
+
 use crate::RuleDiagnostic;
 
 /// A document's text without a byte order mark.
@@ -13,7 +15,7 @@ pub(crate) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
-        Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), last: Cell::new((0, 1, 1)) }
+        Self { text: without_mark(text), last: Cell::new((0, 1, 1)) }
     }
 
     /// Returns the line and column of a byte. Both start at 1, and the column counts characters.

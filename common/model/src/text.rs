@@ -10,6 +10,9 @@ use crate::Secret;
 /// The size of a file that is read whole.
 const WHOLE_FILE_BYTES_MAX: usize = 64 << 20;
 
+/// The byte-order mark, with which editors on Windows begin a file.
+const MARK: char = '\u{feff}';
+
 /// The place of the first bytes that [`decode`] refuses, counted from 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {line} is not UTF-8: save the file in that encoding")]
@@ -60,9 +63,36 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     Err(NotText { line: lines.clone().count(), column: lines.next_back().unwrap_or_default().chars().count() + 1 })
 }
 
+/// Removes the byte-order mark from a text that came from a file without passing [`decode`].
+///
+/// The readers of requests call this for every text parameter, so an endpoint does not. A parser needs it only for text
+/// that was stored as it was given, such as a secret's value.
+pub fn without_mark(text: &str) -> &str {
+    text.trim_start_matches(MARK)
+}
+
+/// Tidies PEM that was pasted or joined from several files, whose blocks a parser would skip silently. Removes
+/// indentation, carriage returns, byte-order marks and the NUL that ends MySQL's files. Each block begins a line.
+pub fn pem(text: &str) -> Secret<String> {
+    const JOINT: &str = "----------BEGIN ";
+
+    let mut unmarked = Secret::new(String::with_capacity(text.len()));
+    unmarked.expose_mut().extend(text.split([MARK, '\0']));
+
+    // The capacity suffices, so that growth leaves no copy of a key.
+    let mut tidy = Secret::new(String::with_capacity(text.len() + text.len() / JOINT.len() + 1));
+    for line in unmarked.expose().lines() {
+        for (index, part) in pasted(line).split(JOINT).enumerate() {
+            tidy.expose_mut().extend([if index == 0 { "" } else { "-----\n-----BEGIN " }, part]);
+        }
+        tidy.expose_mut().push('\n');
+    }
+    tidy
+}
+
 /// Trims copy-and-paste artefacts: whitespace, zero-width spaces, NULs, and the byte-order mark of Windows editors.
 pub fn pasted(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\0'))
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, MARK | '\u{200b}' | '\0'))
 }
 
 /// Escapes control characters except line feeds, so that stored text cannot send commands to a terminal.
@@ -183,6 +213,23 @@ mod tests {
             assert_eq!(decode(&bytes).unwrap(), "schlüssel\r\n");
         }
         assert_eq!(decode(b"").unwrap(), "");
+    }
+
+    #[test]
+    fn only_a_leading_mark_is_removed() {
+        assert_eq!(decode("\u{feff} a\u{feff}".as_bytes()).unwrap(), " a\u{feff}");
+        assert_eq!(read_decoded("\u{feff} a\u{feff}".as_bytes()).unwrap(), " a\u{feff}");
+        assert_eq!(without_mark("\u{feff} a\u{feff}"), " a\u{feff}");
+    }
+
+    #[test]
+    fn joined_pem_files_are_separated() {
+        let block = "-----BEGIN A-----\nName: b\n\nYQ==\n-----END A-----";
+        let pasted = block.replace('\n', " \r\n  ");
+        for joint in ["\n", "\r\n\u{feff}", "\n\0", "\u{feff}", ""] {
+            let text = format!("\u{feff}{pasted}{joint}{pasted}");
+            assert_eq!(pem(&text).expose(), &format!("{block}\n{block}\n"), "{joint:?}");
+        }
     }
 
     #[test]

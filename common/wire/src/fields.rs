@@ -14,6 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use keyward_model::Timestamp;
+use keyward_model::text::without_mark;
 use keyward_policy::Parameters;
 use serde_json::Value;
 
@@ -130,11 +131,19 @@ impl<'a> Params<'a> {
         }
     }
 
-    /// A string; null is `None`.
+    /// A text, without the byte-order mark of the file that it came from; null is `None`.
     ///
     /// # Errors
     /// [`FieldError`] for lists and objects.
     pub fn string(&self, field: &str) -> Result<Option<Cow<'_, str>>, FieldError> {
+        Ok(self.verbatim(field)?.map(coerce::unmarked))
+    }
+
+    /// A string with all its bytes, for a password and whatever else is hashed or compared; null is `None`.
+    ///
+    /// # Errors
+    /// As [`Params::string`].
+    pub fn verbatim(&self, field: &str) -> Result<Option<Cow<'_, str>>, FieldError> {
         self.read(field, |input| match input {
             Input::Json(raw) if raw.kind() == Kind::Null => Ok(None),
             other => coerce::string(other).map(Some),
@@ -208,7 +217,7 @@ impl<'a> Params<'a> {
         self.read(field, |input| coerce::ints(input).map(Some))
     }
 
-    /// Strings, trimmed: a list, a single value, or `"a,b"`; null and `""` are an empty list.
+    /// Texts, trimmed and without a byte-order mark: a list, a single value, or `"a,b"`; null and `""` are an empty list.
     ///
     /// # Errors
     /// [`FieldError`] for nested lists and objects.
@@ -262,13 +271,16 @@ impl<'a> Params<'a> {
 
 impl Parameters for Params<'_> {
     fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
+        // An endpoint may read a value with or without its byte-order mark, so a policy must permit both.
+        let mut visit =
+            |name: &str, mut value: Value| visit(name, &value) && (!remove_marks(&mut value) || visit(name, &value));
         match &self.source {
             Source::Nothing => {}
             Source::Body(object) => {
                 for (name, value) in object.members() {
                     // Each member was validated as JSON when the body was parsed.
                     let value = serde_json::from_str(value.text()).unwrap_or(Value::Null);
-                    if !visit(&name, &value) {
+                    if !visit(&name, value) {
                         return;
                     }
                 }
@@ -279,12 +291,27 @@ impl Parameters for Params<'_> {
                         [one] => Value::from(one.as_str()),
                         many => Value::from(many.to_vec()),
                     };
-                    if !visit(name, &value) {
+                    if !visit(name, value) {
                         return;
                     }
                 }
             }
         }
+    }
+}
+
+/// Removes the byte-order mark of each string in `value`, and returns whether there was one.
+fn remove_marks(value: &mut Value) -> bool {
+    let any = |found: bool, item: &mut Value| remove_marks(item) | found;
+    match value {
+        Value::String(text) => {
+            let length = text.len() - without_mark(text).len();
+            text.replace_range(..length, "");
+            length > 0
+        }
+        Value::Array(items) => items.iter_mut().fold(false, any),
+        Value::Object(members) => members.values_mut().fold(false, any),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

@@ -59,8 +59,7 @@ pub struct BackupEvent {
 impl Backup {
     /// Parses the base64 text that `backup/<name>` of Keyward, Vault or OpenBao returned.
     pub fn parse(text: &str) -> Result<Self> {
-        let json = decode_base64(text.trim_start_matches('\u{feff}').trim())
-            .map_err(|error| KeyError::invalid(format!("invalid backup: {error}")))?;
+        let json = decode_base64(text.trim()).map_err(|error| KeyError::invalid(format!("invalid backup: {error}")))?;
         let json = SecretBytes::new(json);
         let document: policy::Document<'_> = from_json(json.expose())?;
         policy::read(document.policy, &document.archived_keys.unwrap_or_default())

@@ -237,7 +237,7 @@ fn backups_are_written_as_vault_writes_them() {
     let json = |text: &str| serde_json::from_slice::<Value>(&STANDARD.decode(text).unwrap()).unwrap();
     for key in recorded() {
         let theirs = text(&key["backup"]);
-        let ours = Backup::parse(&format!("\u{feff}{theirs}\r\n")).unwrap().encode().unwrap();
+        let ours = Backup::parse(&format!("{theirs}\r\n")).unwrap().encode().unwrap();
         assert_contains(&json(ours.expose()), &json(theirs), text(&key["type"]));
     }
 }

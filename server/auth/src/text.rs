@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::is_valid_name;
+use keyward_model::text::pasted;
 use keyward_model::{Entropy, Secret};
 use keyward_wire::fields::{Input, Params};
 use keyward_wire::json::Kind;
@@ -15,9 +16,9 @@ pub(super) fn is_null(params: &Params<'_>, name: &str) -> bool {
     matches!(params.get(name), Some(Input::Json(raw)) if raw.kind() == Kind::Null)
 }
 
-/// Returns a credential parameter without the surrounding whitespace and byte order mark that a file may add.
+/// Returns a credential parameter without the line end that a file may add.
 pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
-    Ok(Secret::new(trimmed(&params.text(name)?).to_owned()))
+    Ok(Secret::new(pasted(&params.text(name)?).to_owned()))
 }
 
 /// Checks that an imported user or role has a name that requests can address.
@@ -58,14 +59,10 @@ pub(super) fn random_alphanumeric(entropy: &dyn Entropy, length: usize) -> Strin
     bytes.filter(u8::is_ascii_alphanumeric).take(length).map(char::from).collect()
 }
 
-/// PEM without indentation, carriage returns and byte order marks.
+/// Tidy PEM without empty lines.
 pub(super) fn pem(text: &str) -> String {
-    text.lines().map(trimmed).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
-}
-
-/// Removes the surrounding whitespace and byte order mark that a file may add.
-pub(super) fn trimmed(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+    let tidy = keyward_model::text::pem(text);
+    tidy.expose().lines().filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Formats a client's value for an error message, as truncated JSON.

@@ -207,7 +207,7 @@ fn check_token_type(_: &Worker, _: &Request, params: &Params<'_>) -> Result<(), 
 
 /// The token in a parameter; `None` if it is absent or empty.
 pub fn token_parameter(context: &Context<'_>) -> Result<Option<Secret<String>>, Refusal> {
-    let given = context.params.string("token")?.map(Cow::into_owned).map(Secret::new);
+    let given = context.params.verbatim("token")?.map(Cow::into_owned).map(Secret::new);
     Ok(given.filter(|token| !token.expose().is_empty()))
 }
 

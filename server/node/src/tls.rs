@@ -172,7 +172,8 @@ pub fn validity_s(pem: &[u8]) -> Option<(i64, i64)> {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject as _;
 
-    let der = CertificateDer::from_pem_slice(pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)).ok()?;
+    let pem = keyward_model::text::pem(&String::from_utf8_lossy(pem));
+    let der = CertificateDer::from_pem_slice(pem.expose().as_bytes()).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
     let validity = certificate.validity();
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))

@@ -111,7 +111,7 @@ pub static RESOLVE: Engine = Engine {
 async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let text = |name: &str| Ok::<_, Refusal>(context.params.string(name)?.filter(|text| !text.is_empty()));
     let uri = text("uri")?;
-    let key = context.params.string("key")?;
+    let key = context.params.verbatim("key")?;
     let accessor = text("accessor")?;
     let reference = text("ref")?;
     let mut refs: BTreeSet<String> = context.params.strings("refs")?.unwrap_or_default().into_iter().collect();
@@ -235,7 +235,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::UnsupportedPath);
     }
 
-    let input = context.params.text("input")?;
+    let input = context.params.verbatim("input")?.unwrap_or_default();
     if input.is_empty() {
         return Err(Refusal::malformed("the \"input\" parameter is empty"));
     }

@@ -132,9 +132,10 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             NewSeal::KeyFile(key)
         }
         SealKind::Passphrase => {
-            let passphrase = context.params.string("passphrase")?.filter(|text| !text.is_empty()).ok_or_else(|| {
-                Refusal::malformed("this server is sealed by a passphrase: `passphrase` must be given")
-            })?;
+            let passphrase =
+                context.params.verbatim("passphrase")?.filter(|text| !text.is_empty()).ok_or_else(|| {
+                    Refusal::malformed("this server is sealed by a passphrase: `passphrase` must be given")
+                })?;
             let passphrase = SecretBytes::new(passphrase.as_bytes().to_vec());
             NewSeal::Passphrase(passphrase)
         }
@@ -221,7 +222,7 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     let seals = Seals::load(context.reader())?;
     let key_file = if seals.names() == [SealName::KeyFile] { seals.key_file_of(app.cluster.node()) } else { None };
-    let unseal_key = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
+    let unseal_key = context.params.verbatim("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
         Some(_) if app.barrier.is_sealed() => Refusal::malformed(KEY_FILE_REQUIRED),
         _ => Refusal::malformed("'key' must be specified in request body as JSON, or 'reset' set to true"),
     })?;

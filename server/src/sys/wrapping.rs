@@ -91,7 +91,7 @@ fn wrap(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
 
 /// Returns whether the request targets the caller's own token.
 pub fn is_own(request: &Request, params: &Params<'_>) -> bool {
-    match params.string("token") {
+    match params.verbatim("token") {
         Ok(Some(token)) => Some(token.as_ref()) == request.token(),
         _ => true,
     }
@@ -143,7 +143,7 @@ pub fn check(worker: &Worker, request: &Request, params: &Params<'_>) -> Result<
 fn target_key(context: &Context<'_>) -> Result<[u8; 32], Refusal> {
     let keys = context.keys()?;
     let given =
-        context.params.string("token")?.filter(|token| !token.is_empty()).map(|it| Secret::new(it.into_owned()));
+        context.params.verbatim("token")?.filter(|token| !token.is_empty()).map(|it| Secret::new(it.into_owned()));
     let text = given.as_ref().map(|text| text.expose().as_str()).or(context.request.token());
     let text = text.ok_or_else(|| Refusal::Forbidden("error validating wrapping token: token is empty".into()))?;
     Ok(token::key_of(&keys, text))

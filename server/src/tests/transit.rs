@@ -232,7 +232,8 @@ fn every_type_of_key_works_after_a_backup_and_restore() {
             transit.refuses("POST", "restore", json!({ "backup": backup }), "already exists").await;
             let misplaced = json!({ "backup": backup, "force": true, "name": "copy" });
             transit.refuses("POST", "restore", misplaced, "put the name in the path").await;
-            transit.post("restore/copy", json!({ "backup": backup, "force": true })).await;
+            let saved = format!("\u{feff}{}\r\n", backup.as_str().unwrap());
+            transit.post("restore/copy", json!({ "backup": saved, "force": true })).await;
             assert_eq!(transit.get("keys/copy").await["keys"], key["keys"], "{name}");
             for mut check in checks {
                 for (input, valid) in [(PLAINTEXT, true), ("", false)] {

@@ -1,7 +1,7 @@
 //! Auth methods by name, and the construction of their login requests.
 
 use keyward_api::Hidden;
-use keyward_model::text::pasted;
+use keyward_model::text::{pasted, without_mark};
 use serde_json::{Map, Value};
 
 use super::{aws, issued};
@@ -207,7 +207,7 @@ fn by_name(
     let login = format!("auth/{mount}/login");
     let (path, probe) = if who == "username" {
         // A password may begin or end with a space.
-        let password = key.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+        let password = without_mark(key).trim_end_matches(['\r', '\n']);
         if password.is_empty() {
             return Err(CliError::not_given(secret));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keyward_model::text::without_mark;
 use keyward_model::{Entropy, Secret};
 
 use super::node::{Item, Node, Value};
@@ -62,7 +63,7 @@ impl PasswordPolicy {
             return Err(format!("the text is longer than {TEXT_BYTES_MAX} bytes"));
         }
 
-        let text = text.trim_start_matches('\u{feff}');
+        let text = without_mark(text);
         let parse = if text.trim_start().starts_with('{') { json::parse } else { hcl::parse };
         let mut length = 0;
         let mut rules = Vec::new();

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use keyward_model::Timestamp;
+use keyward_model::text::without_mark;
 
 use super::Input;
 use crate::duration;
@@ -45,6 +46,18 @@ pub fn parse_bool(text: &str) -> Option<bool> {
 
 pub(super) fn string(input: Input<'_>) -> Result<Cow<'_, str>, Reason> {
     scalar(input).ok_or_else(|| unconvertible("", "string", input))
+}
+
+/// Removes the byte-order mark in place, because the text may be a key.
+pub(super) fn unmarked(text: Cow<'_, str>) -> Cow<'_, str> {
+    match text {
+        Cow::Borrowed(text) => Cow::Borrowed(without_mark(text)),
+        Cow::Owned(mut text) => {
+            let length = text.len() - without_mark(&text).len();
+            text.replace_range(..length, "");
+            Cow::Owned(text)
+        }
+    }
 }
 
 pub(super) fn int(input: Input<'_>) -> Result<i64, Reason> {
@@ -159,9 +172,11 @@ fn too_many(most: usize) -> Reason {
 // OpenBao's message for a bad item echoes its value. This one does not, because values must not appear in errors.
 pub(super) fn strings(input: Input<'_>, most: usize) -> Result<Vec<String>, Reason> {
     let item = |location: &str, input| {
-        scalar(input).map(|text| text.trim().to_owned()).ok_or_else(|| unconvertible(location, "string", input))
+        scalar(input)
+            .map(|text| without_mark(&text).trim().to_owned())
+            .ok_or_else(|| unconvertible(location, "string", input))
     };
-    let parts = |text: &str| match text {
+    let parts = |text: &str| match without_mark(text) {
         "" => Ok(Vec::new()),
         some => split(some, most).map(|parts| parts.map(|part| part.trim().to_owned()).collect()),
     };

@@ -29,6 +29,37 @@ const SYNTAX: &str = "'' cannot parse value as 'int': strconv.ParseInt: invalid 
 const RANGE: &str = "'' cannot parse value as 'int': strconv.ParseInt: value out of range";
 
 #[test]
+fn text_loses_its_byte_order_mark_and_a_value_keeps_it() {
+    let marked = "\u{feff}a\u{feff}";
+    for json in [format!("\"{marked}\""), r#""\ufeffa\ufeff""#.to_owned()] {
+        assert_eq!(string(&json), Ok(Some("a\u{feff}".into())));
+        assert_eq!(with(&json, |p| p.strings("f")), Ok(Some(vec!["a\u{feff}".into()])));
+        assert_eq!(with(&format!("[{json}]"), |p| p.strings("f")), Ok(Some(vec!["a\u{feff}".into()])));
+        assert_eq!(with(&json, |p| Ok(p.verbatim("f")?.map(Cow::into_owned))), Ok(Some(marked.into())));
+        let object = format!("{{\"k\":{json}}}");
+        assert_eq!(map(&object), Ok(Some(object)));
+    }
+    assert_eq!(Params::from_query("f=%EF%BB%BFa", Check::Handler).text("f").unwrap(), "a");
+}
+
+#[test]
+fn a_policy_sees_a_value_with_and_without_its_byte_order_mark() {
+    let seen = |json: &str| {
+        with(json, |params| {
+            let mut values = Vec::new();
+            params.each(&mut |_, value| {
+                values.push(value.to_string());
+                true
+            });
+            Ok(values.join(" "))
+        })
+    };
+    assert_eq!(seen(r#""a""#).unwrap(), r#""a""#);
+    assert_eq!(seen(r#""\ufeffa""#).unwrap(), "\"\u{feff}a\" \"a\"");
+    assert_eq!(seen(r#"["\ufeffa",{"k":"\ufeffb"}]"#).unwrap().split(' ').nth(1), Some(r#"["a",{"k":"b"}]"#));
+}
+
+#[test]
 fn error_prefix_depends_on_check_stage() {
     for (check, text) in [
         (Check::Existence, "error converting input for field \"n\": "),

@@ -51,7 +51,7 @@ fn role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>
     let (params, note) = given.params(&[Field::group(role::FIELDS), Field::text(ROLE_KEY)])?;
     let mut role = Role::new(at.name, Id::random(at.worker.app.barrier.entropy()), String::new());
     role.update(&params, true)?;
-    role.hmac_key = params.string(ROLE_KEY)?.map(Hidden::new);
+    role.hmac_key = params.verbatim(ROLE_KEY)?.map(Hidden::new);
     if role.role_id.is_empty() || role.hmac_key.is_none() {
         return Err(unknown_format());
     }

@@ -52,7 +52,7 @@ struct CachedLogin {
 }
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
-    let text = |field| context.params.text(field).map(|text| text.trim().to_owned());
+    let text = |field| context.params.verbatim(field).map(|text| text.unwrap_or_default().trim().to_owned());
     let request = LoginRequest {
         role_id: text("role_id")?,
         secret_id: Secret::new(text("secret_id")?),

@@ -89,7 +89,7 @@ impl Role {
         }
 
         let warnings = self.token.update(params, LEGACY_NAMES)?;
-        if let Some(role_id) = params.string("role_id")? {
+        if let Some(role_id) = params.verbatim("role_id")? {
             let role_id = role_id.trim(); // login trims it too
             if role_id.is_empty() {
                 return Err(Refusal::malformed("invalid role_id supplied, or failed to generate a role_id"));

@@ -134,7 +134,7 @@ pub(super) fn read_role_id(context: &Context<'_>, name: &str) -> Result<ApiRespo
 }
 
 pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    if context.params.string("role_id")?.is_none_or(|role_id| role_id.is_empty()) {
+    if context.params.verbatim("role_id")?.is_none_or(|role_id| role_id.is_empty()) {
         return Err(Refusal::malformed("missing role_id"));
     }
     let body = body_with_only(context.params, &[Field::text("role_id")]);

@@ -180,7 +180,7 @@ fn lookup_response(context: &Context<'_>, secret: Option<SecretId>) -> ApiRespon
 
 /// Returns a required parameter, trimmed.
 fn required_param(context: &Context<'_>, field: &str) -> Result<Secret<String>, Refusal> {
-    let text = context.params.string(field)?.map(|text| Secret::new(text.trim().to_owned()));
+    let text = context.params.verbatim(field)?.map(|text| Secret::new(text.trim().to_owned()));
     text.filter(|text| !text.expose().is_empty()).ok_or_else(|| Refusal::malformed(format!("missing {field}")))
 }
 

@@ -83,7 +83,7 @@ impl Client {
 
     fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
         self.access.update(params, FIELDS).map_err(Refusal::malformed)?;
-        set(&mut self.secret_key, params.string("secret_key")?.map(Hidden::new));
+        set(&mut self.secret_key, params.verbatim("secret_key")?.map(Hidden::new));
         set(&mut self.server_id, params.string("iam_server_id_header_value")?);
         set(&mut self.allowed_headers, params.strings("allowed_sts_header_values")?);
         set(&mut self.ec2_endpoint, params.string("endpoint")?);

@@ -113,8 +113,8 @@ fn requested(context: &Context<'_>) -> Result<Entry, Refusal> {
     let issued_before = given.unwrap_or(now.plus_seconds(LEEWAY_S + 1));
     let subject = |name: &str| Target::Subject { name: name.to_owned(), issued_before };
     let name = params.string("issuer")?;
-    let jti = params.string("jti")?;
-    let sub = params.string("subject")?;
+    let jti = params.verbatim("jti")?;
+    let sub = params.verbatim("subject")?;
     let spiffe_id = params.string("spiffe_id")?;
 
     let (name, target, last_issued) = match (name, jti, sub, spiffe_id) {

@@ -56,7 +56,7 @@ pub(super) async fn by_name(
     items: Id,
     describe: Describe,
 ) -> Result<ApiResponse, Refusal> {
-    let after = context.params.text("after")?.to_ascii_lowercase().into_bytes();
+    let after = context.params.verbatim("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
     let keys = context.keys()?;
     let mut named = Vec::new();
     let mut rows = RowWalk::new(context.worker, Table::Subjects, &of.0, |_, row| Ok(row));

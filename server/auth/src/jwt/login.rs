@@ -11,7 +11,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
 use keyward_core::rows::Applied;
 use keyward_core::tables::parsed::Parsed;
-use keyward_model::text::glob;
+use keyward_model::text::{glob, pasted};
 use keyward_outbound::CallError;
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ use crate::entries;
 use crate::external::{jwt_obstacle, jwt_origins};
 use crate::jose::{Claims, Leeway};
 use crate::remote::unavailable_or;
-use crate::text::{quoted, trimmed};
+use crate::text::quoted;
 
 /// The error for every invalid token or role.
 const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
@@ -54,7 +54,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let config = config(context)?;
     let name = role_name(context, &config)?;
     let token = context.params.text("jwt")?;
-    let token = trimmed(&token);
+    let token = pasted(&token);
     if token.is_empty() {
         return Err(Refusal::malformed("missing token"));
     }

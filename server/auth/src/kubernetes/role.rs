@@ -6,7 +6,7 @@ use keyward_core::pipeline::login::Settings;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::parsed;
-use keyward_model::text::glob;
+use keyward_model::text::{glob, without_mark};
 use keyward_wire::fields::{Field, Params};
 use saphyr_parser::{Event, Parser};
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ impl Role {
         // Each scalar with the depth of its mapping.
         let mut depth = 0;
         let mut scalars = Vec::new();
-        for event in Parser::new_from_str(self.selector.trim_start_matches('\u{feff}')) {
+        for event in Parser::new_from_str(without_mark(&self.selector)) {
             match event.ok()?.0 {
                 Event::MappingStart(..) if depth < 2 => depth += 1,
                 Event::MappingEnd => depth -= 1,

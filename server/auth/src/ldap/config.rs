@@ -159,7 +159,7 @@ impl Config {
         let hidden = |text: &str| (!text.is_empty()).then(|| Hidden::new(text));
 
         // A tool that repeats the stored password must not drop that of an unfinished rotation.
-        if let Some(password) = params.string("bindpass")?.map(|text| hidden(&text))
+        if let Some(password) = params.verbatim("bindpass")?.map(|text| hidden(&text))
             && password != self.bindpass
         {
             self.bindpass = password;
@@ -320,7 +320,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         let mut warnings = config.update(context.params)?;
 
         // Otherwise the right to write the configuration would reveal `bindpass` to a server of the writer's choice.
-        let keeps_password = config.bindpass.is_some() && context.params.string("bindpass")?.is_none();
+        let keeps_password = config.bindpass.is_some() && context.params.verbatim("bindpass")?.is_none();
         if keeps_password && !config.public.urls().is_subset(&known) {
             return Err(Refusal::malformed(
                 "give bindpass again with a new url: the stored one is not sent to another server",

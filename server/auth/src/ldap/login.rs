@@ -95,7 +95,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
 
 /// The password of a login or a trial; empty if there is none.
 pub(super) fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    let password = Hidden::new(context.params.text("password")?);
+    let password = Hidden::new(context.params.verbatim("password")?.unwrap_or_default());
     // To a directory that ends a password at NUL, it could be empty.
     if password.expose().len() > DIRECTORY_PASSWORD_BYTES_MAX || password.expose().contains('\0') {
         return Err(causes::reject(context, INVALID_CREDENTIALS, "the password is too long, or has a NUL character"));

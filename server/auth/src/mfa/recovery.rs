@@ -1,6 +1,7 @@
 //! Recovery codes. Each has 80 random bits, so a plain hash protects it and guessing needs no limit.
 
 use keyward_api::Hidden;
+use keyward_model::text::pasted;
 use keyward_model::{Entropy, Secret};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -40,7 +41,7 @@ impl RecoveryCodes {
 /// Removes the separators and the letter case with which people type or paste a code of either kind.
 pub(super) fn normalise(typed: &str) -> Hidden {
     let mut code = Secret::new(String::with_capacity(typed.len()));
-    let kept = typed.chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | '\u{feff}'));
+    let kept = pasted(typed).chars().filter(|c| !c.is_whitespace() && *c != '-');
     code.expose_mut().extend(kept.map(|c| c.to_ascii_lowercase()));
     Hidden(code)
 }

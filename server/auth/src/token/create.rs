@@ -290,7 +290,10 @@ impl CreateRequest {
         let meta = if is_null(params, "meta") { None } else { params.pairs("meta")? };
 
         Ok(Self {
-            custom_id: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
+            custom_id: params
+                .verbatim("id")?
+                .map(|id| Secret::new(id.into_owned()))
+                .filter(|id| !id.expose().is_empty()),
             display_name: text("display_name")?,
             entity_alias: text("entity_alias")?,
             explicit_max_ttl: text("explicit_max_ttl")?,

@@ -57,7 +57,7 @@ pub async fn change_own(context: &Context<'_>) -> Result<(), Refusal> {
 
 /// Hashes the parameter `password`, which a person has chosen.
 pub(super) async fn chosen(context: &Context<'_>) -> Result<PasswordHash, Refusal> {
-    check_password(&context.params.text("password")?).map_err(Refusal::malformed)?;
+    check_password(&context.params.verbatim("password")?.unwrap_or_default()).map_err(Refusal::malformed)?;
     user::hash_from_params(context).await?.ok_or_else(|| Refusal::internal("a checked password is missing"))
 }
 
@@ -86,7 +86,7 @@ pub(super) fn guard_reset(
         return Err(Refusal::Forbidden(NEEDS_PRESENT.into()));
     }
 
-    if let Some(password) = context.params.string("password")?.filter(|text| !text.is_empty()) {
+    if let Some(password) = context.params.verbatim("password")?.filter(|text| !text.is_empty()) {
         check_password(&password).map_err(Refusal::malformed)?;
     }
     if user::get(draft, mount.id, name)?.is_some() {
@@ -108,7 +108,7 @@ fn require_right(context: &Context<'_>, path: &str) -> Result<(), Refusal> {
 
 /// Returns the stored hash. A wrong password counts as a failed login, so this route allows no more guesses.
 async fn verify_present(context: &Context<'_>, mount: &Mount, name: &str) -> Result<PasswordHash, Refusal> {
-    let given = context.params.string("current_password")?.filter(|it| (1..=PASSWORD_BYTES_MAX).contains(&it.len()));
+    let given = context.params.verbatim("current_password")?.filter(|it| (1..=PASSWORD_BYTES_MAX).contains(&it.len()));
     let given = given.ok_or_else(|| Refusal::malformed("give your present password as `current_password`"))?;
     let given = SecretBytes::new(given.into_owned().into_bytes());
 

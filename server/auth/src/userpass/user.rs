@@ -116,7 +116,7 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> 
 /// # Errors
 /// It is not a string.
 pub(super) fn password_param(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
-    let new_password = params.string("password")?.filter(|text| !text.is_empty());
+    let new_password = params.verbatim("password")?.filter(|text| !text.is_empty());
     Ok(new_password.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
 }
 

@@ -147,7 +147,7 @@ impl<'a> Context<'a> {
         }
 
         let members = names.into_iter().filter_map(|name| {
-            let value = self.params.string(&name).ok().flatten()?.into_owned();
+            let value = self.params.verbatim(&name).ok().flatten()?.into_owned();
             Some((name.into_owned(), value.into()))
         });
         serde_json::to_string(&members.collect::<serde_json::Map<_, _>>()).ok()

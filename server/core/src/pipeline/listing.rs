@@ -65,7 +65,7 @@ pub fn page(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>
 /// # Errors
 /// A parameter has the wrong type.
 pub fn paginate(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
-    let after = context.params.string("after")?.unwrap_or_default();
+    let after = context.params.verbatim("after")?.unwrap_or_default();
     if !after.is_empty() {
         names.retain(|name| name.as_str() > after.as_ref());
     }

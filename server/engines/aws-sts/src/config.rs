@@ -153,7 +153,7 @@ impl Root {
 
     fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
         self.access.update(params, FIELDS).map_err(Refusal::malformed)?;
-        if let Some(key) = params.string("secret_key")? {
+        if let Some(key) = params.verbatim("secret_key")? {
             self.secret_key = Some(Hidden::new(key));
         }
         if let Some(template) = params.string("username_template")? {

@@ -19,7 +19,7 @@ pub fn statements(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>
         return Ok(params.strings(name)?);
     }
     let text = params.text(name)?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     Ok(Some(if text.is_empty() { Vec::new() } else { vec![text.to_owned()] }))
 }
 

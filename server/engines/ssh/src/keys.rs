@@ -253,8 +253,7 @@ fn parse_private(text: &str) -> Result<PrivateKey, Refusal> {
     if text.len() > KEY_BYTES_MAX {
         return Err(refused("it is longer than 16 KiB"));
     }
-    let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
-    decode_secret_key(&Zeroizing::new(lines.join("\n")), None).map_err(|error| {
+    decode_secret_key(keyward_model::text::pem(text).expose(), None).map_err(|error| {
         let is_encrypted = matches!(error, russh::keys::Error::KeyIsEncrypted) || text.contains("ENCRYPTED");
         refused(if is_encrypted { "ssh: this private key is passphrase protected" } else { "ssh: no key found" })
     })

@@ -111,7 +111,7 @@ impl Item {
         for &name in members.iter().filter(|name| params.get(name).is_some()) {
             match name {
                 "key_version" => item.key_version = params.int(name)?.unwrap_or(0),
-                _ => item.set(name, params.text(name)?),
+                _ => item.set(name, params.verbatim(name)?.unwrap_or_default()),
             }
         }
         Ok(item)

@@ -10,6 +10,7 @@ use keyward_core::pipeline::names::{self, Directory, Login, Party};
 use keyward_core::pipeline::subject;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
+use keyward_model::text::without_mark;
 use serde_json::Value;
 use tokio::task::yield_now;
 
@@ -72,7 +73,7 @@ pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Reading
         }
     }
 
-    let policies: Value = serde_json::from_str(document.text.trim_start_matches('\u{feff}')).unwrap_or_default();
+    let policies: Value = serde_json::from_str(without_mark(&document.text)).unwrap_or_default();
     for policy in items(&policies) {
         for given in items(&policy["principal"]).iter().chain(items(&policy["principals"])).filter_map(Value::as_str) {
             let Some(("user" | "workload", name)) = given.split_once(':') else { continue };

@@ -9,6 +9,7 @@ mod tests;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::Secret;
+use keyward_model::text::without_mark;
 
 use crate::{Error, Kind};
 
@@ -60,7 +61,7 @@ pub(crate) fn render(kind: Kind, statements: &[String], values: &Values<'_>) -> 
     let mut script = Script { statements: Vec::new(), is_own: false };
     let mut size = 0;
     for text in statements.iter().flat_map(|text| unpack(text)) {
-        let rest = text.trim_start_matches('\u{feff}');
+        let rest = without_mark(&text);
         let out = Secret::new(String::new());
         let renderer = Renderer { kind, values, rest, out, has_code: false, tags: Vec::new(), size: &mut size };
         renderer.run(&mut script.statements)?;

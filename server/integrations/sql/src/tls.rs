@@ -139,7 +139,7 @@ fn mode(url: &Url, has_ca: bool, has_identity: bool, skip_verify: bool) -> Mode 
     if skip_verify { mode.min(Mode::Require) } else { mode }
 }
 
-/// Returns the client's certificates and key in one PEM text, without indentation and byte-order marks.
+/// Returns the client's certificates and key in one PEM text.
 fn identity(tls: &Tls) -> Result<Option<Secret<String>>, Error> {
     let [both, key] =
         [&tls.certificate_key, &tls.private_key].map(|field| field.as_ref().map_or("", |s| s.expose().trim()));
@@ -149,13 +149,8 @@ fn identity(tls: &Tls) -> Result<Option<Secret<String>>, Error> {
         ("", certificate, key) if !certificate.is_empty() && !key.is_empty() => [certificate, key],
         _ => return Err(Error::invalid("give either tls_certificate and private_key, or tls_certificate_key")),
     };
-    let mut pem = Secret::new(String::with_capacity(parts[0].len() + parts[1].len() + 2));
-
-    // MySQL ends its generated files with a zero byte, which precedes the next file when they are joined.
-    for line in parts.iter().flat_map(|part| part.lines()) {
-        pem.expose_mut().extend([line.trim_start_matches(['\u{feff}', '\0']).trim(), "\n"]);
-    }
-    Ok(Some(pem))
+    let joined = Secret::new(parts.join("\n"));
+    Ok(Some(keyward_model::text::pem(joined.expose())))
 }
 
 #[cfg(test)]

@@ -159,7 +159,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
 pub(super) fn pem(path: &Path) -> Result<String, TlsError> {
     let file = |source| TlsError::File { path: path.to_owned(), source };
     match files::read_text(path) {
-        Ok(text) => Ok(separate_blocks(&text).lines().map(str::trim).collect::<Vec<_>>().join("\n")),
+        Ok(text) => Ok(keyward_model::text::pem(&text).expose().clone()),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(TlsError::Content {
             path: path.to_owned(),
             why: "not PEM, which is text that begins with `-----BEGIN`: `openssl x509` (for a certificate), `openssl pkey` \
@@ -168,11 +168,6 @@ pub(super) fn pem(path: &Path) -> Result<String, TlsError> {
         }),
         Err(error) => Err(file(error)),
     }
-}
-
-/// In joined files, a byte-order mark or a missing line break precedes a block, which the parser would skip silently.
-fn separate_blocks(text: &str) -> String {
-    text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 
 /// Describes a PEM file that lacks the `wanted` item.

@@ -151,7 +151,7 @@ fn otp_length(prefix: &str, tenant: Option<&str>) -> usize {
 /// Starts a generation with the caller's one-time password, or with a generated one that is returned only once.
 fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     let app = &context.worker.app;
-    let given = context.params.string("otp")?.filter(|otp| !otp.is_empty());
+    let given = context.params.verbatim("otp")?.filter(|otp| !otp.is_empty());
     seal_keys::reject_pgp_keys(context)?;
 
     let tenant = context.params.string("tenant")?.filter(|name| !["", Tenant::DEFAULT.name()].contains(&&**name));

@@ -42,7 +42,7 @@ pub fn seal_param(context: &Context<'_>, field: &str) -> Result<Option<SealName>
 
 /// The parameter `key`, as a key of `seal`.
 pub(super) fn key_param(context: &Context<'_>, seal: SealName) -> Result<SecretBytes, Refusal> {
-    let text = context.params.string("key")?.filter(|key| !key.is_empty());
+    let text = context.params.verbatim("key")?.filter(|key| !key.is_empty());
     parse(&text.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?, seal)
 }
 

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use keyward_model::Secret;
-use keyward_model::text::pasted;
 use keyward_node::files::read_text;
 use keyward_trust::Authorities;
 use rustls::ClientConfig;
@@ -63,7 +62,7 @@ impl TlsFiles<'_> {
     /// Reads a PEM file without the indentation that pasting adds.
     fn read(self, setting: &str, path: &Path) -> Result<Secret<String>, Failure> {
         let text = read_text(path).map_err(|error| self.invalid(setting, &format!("cannot be read: {error}")))?;
-        Ok(Secret::new(Secret::new(text).expose().lines().map(pasted).collect::<Vec<_>>().join("\n")))
+        Ok(keyward_model::text::pem(Secret::new(text).expose()))
     }
 
     fn invalid(self, setting: &str, why: &str) -> Failure {

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use keyward_core::error::Refusal;
+use keyward_model::text::pasted;
 use keyward_model::{Entropy, Secret, SecretBytes, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Sha256;
@@ -88,7 +89,7 @@ impl SigningKey {
     /// # Errors
     /// The text is malformed, or the key is too short or too long.
     pub fn parse(text: &str) -> Result<Self, Refusal> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = pasted(text);
         let bytes = STANDARD.decode(text.strip_prefix(PREFIX).unwrap_or(text)).ok().map(SecretBytes::new);
         let key = bytes.filter(|bytes| KEY_BYTES.contains(&bytes.expose().len())).map(Self);
         key.ok_or(Refusal::malformed("`signing_key` must be `whsec_` and 24 to 64 bytes in base64"))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_model::text::without_mark;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use zeroize::Zeroizing;
 
@@ -25,7 +26,7 @@ pub(super) fn parse(text: &str) -> Outcome {
         return Err(MALFORMED.into());
     }
 
-    let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let parser = Parser::new_from_str(without_mark(text));
     let mut events = parser.map_while(Result::ok).map(|(event, _)| event);
     let mut reader = Reader { events: &mut events, anchors: BTreeMap::new(), alias_bytes: 0 };
     loop {

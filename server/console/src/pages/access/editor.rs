@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use askama::Template;
+use keyward_model::text::without_mark;
 use similar::{ChangeTag, TextDiff};
 
 use crate::call::Failure;
@@ -106,7 +107,7 @@ impl Edit {
 
 /// Browsers send every line end as CRLF.
 pub(super) fn normalized(text: &str) -> String {
-    text.trim_start_matches('\u{feff}').replace("\r\n", "\n")
+    without_mark(text).replace("\r\n", "\n")
 }
 
 /// Tells whether a text has changed between two requests. It gives no right, so it need not resist forgery.

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_api::variables::EditedKeys;
+use keyward_model::text::without_mark;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -300,7 +301,7 @@ impl Draft {
     /// # Errors
     /// A sentence with the position of the fault.
     pub(super) fn from_json(text: &str) -> Result<Self, String> {
-        let fields: Fields = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+        let fields: Fields = serde_json::from_str(without_mark(text)).map_err(|error| {
             format!("The value is not a valid JSON object: see line {}, column {}.", error.line(), error.column())
         })?;
         let edits = fields.into_iter().map(|(name, value)| (name, Edit::Set(value.get().to_owned(), Format::Json)));
@@ -523,7 +524,7 @@ impl Draft {
 }
 
 fn encode(name: &str, typed: &str, format: Format, old: Option<&RawValue>) -> Result<Box<RawValue>, String> {
-    let json = || serde_json::from_str::<Box<RawValue>>(typed.trim_start_matches('\u{feff}'));
+    let json = || serde_json::from_str::<Box<RawValue>>(without_mark(typed));
     let old_text = old.and_then(string);
     let text = match (format, old) {
         (Format::Json, _) => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use http::{HeaderMap, Method, StatusCode, Uri, header};
-use keyward_model::text::pasted;
 use keyward_model::{Secret, Timestamp};
 use keyward_node::files;
 use keyward_outbound::{Address, Request, Service};
@@ -231,5 +230,5 @@ fn identifier(app: &App) -> &str {
 /// Reads a file without the indentation that pasting adds.
 pub(super) fn read_pem(setting: &str, file: &Path) -> Result<Secret<String>, String> {
     let text = files::read_text(file).map_err(|error| format!("enforcement.{setting}: {}: {error}", file.display()))?;
-    Ok(Secret::new(Secret::new(text).expose().lines().map(pasted).collect::<Vec<_>>().join("\n")))
+    Ok(keyward_model::text::pem(Secret::new(text).expose()))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_model::text::without_mark;
 use keyward_model::{OsEntropy, Secret};
 use keyward_outbound::Restriction;
 use keyward_sql::{Database, Kind, PasswordAuthentication, Settings, Tls};
@@ -70,7 +71,7 @@ impl Connection {
     /// The template of account names: the operator's, or the default of the plugin.
     pub(crate) fn username_template(&self) -> &str {
         match self.own_username_template() {
-            Some(template) => template.trim_start_matches('\u{feff}').trim(),
+            Some(template) => without_mark(template).trim(),
             _ if self.kind() == Kind::Postgres => POSTGRES_TEMPLATE,
             _ if self.plugin_name == "mysql-database-plugin" => MYSQL_TEMPLATE,
             _ => SHORT_TEMPLATE,

@@ -63,7 +63,7 @@ impl Connection {
             // Vault's plugins ignore the case of these names.
             match SECRETS.into_iter().find(|secret| secret.eq_ignore_ascii_case(name.trim())) {
                 Some(secret) => {
-                    self.secrets.insert(secret.to_owned(), Hidden::new(params.text(name)?));
+                    self.secrets.insert(secret.to_owned(), Hidden::new(params.verbatim(name)?.unwrap_or_default()));
                     has_password |= secret == PASSWORD;
                 }
                 None => drop(self.details.insert(name.to_string(), params::value(params, name))),
@@ -110,7 +110,7 @@ impl Connection {
             return Err(invalid(format!("plugin not found in the catalog: {name}, version={version}")));
         }
 
-        let is_set = |name: &str| Ok::<_, Refusal>(params.string(name)?.is_some_and(|text| !text.trim().is_empty()));
+        let is_set = |name: &str| Ok::<_, Refusal>(params.verbatim(name)?.is_some_and(|text| !text.trim().is_empty()));
         if params.duration("rotation_period")? > Some(0) || is_set("rotation_schedule")? || is_set("rotation_policy")? {
             return Err(Refusal::malformed(format!(
                 "error registering rotation job: the admin's password is not rotated on a schedule; {USE_A_TIMER}"

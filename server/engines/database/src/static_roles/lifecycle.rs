@@ -94,7 +94,7 @@ async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<
     check_users(&database, &settings).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
 
     let password = if settings.skip_import_rotation {
-        Hidden::new(params.text("password")?)
+        Hidden::new(params.verbatim("password")?.unwrap_or_default())
     } else {
         link::generate_password(worker, mount, &settings)?
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyward_model::Secret;
+use keyward_model::text::without_mark;
 use keyward_redact::{Hits, Redactor};
 use keyward_wire::json::{Kind, Raw, write_string};
 use serde_json::value::RawValue;
@@ -22,7 +23,7 @@ pub(crate) fn is_pointer(text: &str) -> bool {
 /// Redacts the strings and names of a body that has been redacted as text, which leaves those with escapes. Returns
 /// `None` if it is not JSON.
 pub(super) fn redacted(text: &str, redactor: &Redactor, hits: &mut Hits) -> Option<Secret<String>> {
-    let mut rest = serde_json::from_str::<&RawValue>(text.trim_start_matches('\u{feff}')).ok()?.get();
+    let mut rest = serde_json::from_str::<&RawValue>(without_mark(text)).ok()?.get();
     let mut output = Secret::new(String::with_capacity(rest.len()));
     let mut depth = 0;
     while let Some(at) = rest.find(['"', '[', '{', ']', '}']) {

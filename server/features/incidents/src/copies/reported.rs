@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use keyward_api::incidents::{Kind, Row, named};
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
+use keyward_model::text::without_mark;
 use keyward_model::{Id, SecretBytes};
 use keyward_reports::{Inquiry, SeenKeys, ValueState};
 use keyward_rotation::Scope;
@@ -83,6 +84,7 @@ pub(crate) async fn by_value(run: &Run<'_>, record: &mut Record, leaked: &str) -
     let audit = run.caller.audit(run.worker, &request);
     let caller = run.caller.authorizer(run.worker, &request, &audit);
 
+    let leaked = without_mark(leaked);
     let text = TextSearch::of_leak(leaked);
     let mut parts = BTreeSet::new();
     let (mut variables, sweep) = Box::pin(variables_in(caller, &text, &mut parts)).await?;
@@ -131,7 +133,6 @@ fn unrecognised_lines(text: &str, parts: &BTreeSet<u64>, classifier: &Classifier
         let json = SecretBytes::new(encode(&BTreeMap::from([(name, value.trim().trim_matches(['"', '\'']))]))?);
         Ok::<_, Refusal>(Fingerprints::of(json.expose(), classifier).all.is_subset(parts))
     };
-    let text = text.trim_start_matches('\u{feff}');
     let is_object = text.trim().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok();
     let is_whole_object = is_object && Fingerprints::of(text.trim().as_bytes(), classifier).all.is_subset(parts);
     if is_whole_object || is_recognised("password", text)? {

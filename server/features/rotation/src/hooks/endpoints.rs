@@ -224,7 +224,7 @@ fn text(context: &Context<'_>, name: &str, bytes_max: usize) -> Result<Option<St
     if text.len() > bytes_max {
         return Err(Refusal::malformed(format!("`{name}` must be at most {bytes_max} bytes")));
     }
-    Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned()))
+    Ok(Some(text.trim().to_owned()))
 }
 
 fn no_such_hook() -> Refusal {

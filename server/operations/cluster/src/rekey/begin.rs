@@ -119,7 +119,7 @@ async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
 
 /// The parameter `passphrase`.
 pub(crate) fn new_passphrase(context: &Context<'_>) -> Result<SecretBytes, Refusal> {
-    let text = context.params.string("passphrase")?.filter(|text| !text.is_empty());
+    let text = context.params.verbatim("passphrase")?.filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Refusal::malformed("the new `passphrase` must be given"))?;
     if text.trim() != text || text.contains(['\r', '\n']) {
         return Err(Refusal::malformed(

@@ -59,7 +59,7 @@ struct LeakedText {
 impl TextSearch {
     /// A search for the variables whose credentials are in `text`, or contain all of it.
     pub fn of_leak(text: &str) -> Self {
-        let text = text.trim_start_matches('\u{feff}').trim().as_bytes();
+        let text = text.trim().as_bytes();
         let readings = readings(text);
         let mut slots = vec![false; 1 << SLOT_BITS];
         for slot in readings.iter().flat_map(|reading| slots_of(reading.expose())) {
