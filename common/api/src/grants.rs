@@ -134,6 +134,31 @@ pub struct DeniedGrant {
     pub code: String,
 }
 
+/// The query of a list of grants.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct GrantQuery {
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most entries on a page.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
+    pub limit: Option<usize>,
+    /// Only grants whose URI begins with this text.
+    pub prefix: Option<String>,
+    /// The grants of all holders, for an administrator.
+    pub all: Option<bool>,
+}
+
+/// The query of the revocation of one grant.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RevocationQuery {
+    /// Also ends its leases.
+    pub cascade: Option<bool>,
+}
+
 /// A page of grants.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]

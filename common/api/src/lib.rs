@@ -1,4 +1,4 @@
-//! Typed requests and responses of Keyward's HTTP API, one module per subject. No I/O.
+//! The [`routes`] of Keyward's HTTP API, with their requests and responses in one module per subject. No I/O.
 //!
 //! A response is read with [`parse`]. Unknown fields are ignored, and a field of the wrong type is an error. So is a missing
 //! field, unless it is an `Option` or has `#[serde(default)]`. Give a default only where Vault, OpenBao or the previous release
@@ -54,6 +54,8 @@ pub mod renewal;
 pub mod replay;
 pub mod reports;
 pub mod rotations;
+pub mod route;
+pub mod routes;
 pub mod schedules;
 pub mod sdk;
 pub mod seals;
@@ -72,6 +74,8 @@ pub mod warnings;
 pub mod wrapping;
 
 mod nullable;
+#[cfg(test)]
+mod openapi;
 mod parse;
 #[cfg(test)]
 #[expect(unused_qualifications, reason = "the utoipa macro emits fully qualified names")]
@@ -80,5 +84,5 @@ mod secret;
 
 pub use self::envelope::Envelope;
 pub use self::nullable::Nullable;
-pub use self::parse::{Null, ParseError, parse, parse_text, try_decode};
+pub use self::parse::{Coercion, Null, ParseError, parse, parse_coerced, parse_text, try_decode};
 pub use self::secret::{Hidden, SecretData};

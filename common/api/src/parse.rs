@@ -24,6 +24,18 @@ pub enum Null {
     Invalid,
 }
 
+/// Turns the JSON text of a member into the type that a message wants; `None` if that is impossible.
+pub struct Coercion {
+    /// For `true` or `false`.
+    pub boolean: fn(&str) -> Option<bool>,
+    /// For a whole number.
+    pub integer: fn(&str) -> Option<i64>,
+    /// For a string.
+    pub text: fn(&str) -> Option<String>,
+    /// For a list of strings.
+    pub texts: fn(&str) -> Option<Vec<String>>,
+}
+
 /// Reads a response from its JSON body.
 ///
 /// # Errors
@@ -36,9 +48,21 @@ pub fn parse<T: DeserializeOwned>(body: &Value) -> Result<T, ParseError> {
 ///
 /// # Errors
 /// As [`parse`], or the type refuses unknown fields and there is one.
-#[inline(never)]
 pub fn parse_text<T: DeserializeOwned>(text: &str, null: Null) -> Result<T, ParseError> {
-    T::deserialize(Reader { text: text.trim(), null })
+    parse_coerced(text, null, None)
+}
+
+/// Like [`parse_text`]. The coercion applies to the members of the outermost object, as in Vault.
+///
+/// # Errors
+/// As [`parse_text`].
+#[inline(never)]
+pub fn parse_coerced<T: DeserializeOwned>(
+    text: &str,
+    null: Null,
+    coercion: Option<&'static Coercion>,
+) -> Result<T, ParseError> {
+    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: coercion })
 }
 
 /// Reads a response from its JSON body; `None` if that is not a `T`.

@@ -4,8 +4,6 @@ mod composed;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -185,6 +183,29 @@ const ALSO_IN_RESPONSES: &[&str] = &[
     "SshCommand",
 ];
 
+/// Declares the schema of a field that is a `String` in Rust, so that a client accepts later values.
+macro_rules! text_schema {
+    ($name:ident, $description:literal, $keyword:literal: $value:tt) => {
+        pub(crate) enum $name {}
+
+        impl PartialSchema for $name {
+            fn schema() -> RefOr<Schema> {
+                let schema = json!({ "type": "string", "description": $description, $keyword: $value });
+                serde_json::from_value(schema).unwrap()
+            }
+        }
+
+        impl ToSchema for $name {}
+    };
+}
+
+text_schema!(Purpose, "The purpose, for rules and the audit log.", "pattern": "^[a-z][a-z0-9-]{1,63}$");
+text_schema!(
+    GrantAction,
+    "The action of a grant. The default is `read`, or `issue_lease` for a database role.",
+    "enum": ["read", "use", "issue_lease"]
+);
+
 /// Lets a type refer to a schema in [`composed`] or in `server/src/api/rest/openapi/`.
 macro_rules! described_as {
     ($name:ident) => {
@@ -209,27 +230,17 @@ macro_rules! described_as {
 described_as!(BulkOperation);
 described_as!(Classification);
 described_as!(Decision);
-described_as!(GrantAction);
 described_as!(HttpScheme);
 described_as!(PolicyLanguage);
 described_as!(PolicyTest);
-described_as!(Purpose);
 described_as!(RuleAction);
 described_as!(VersionStatus);
 described_as!(execute::Execute, "ExecuteRequest");
 described_as!(execute::Sign, "Signature");
 
-#[test]
-fn openapi_document_has_the_schemas_of_the_messages() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/openapi.json");
-
-    // A test of the server writes the rest of the document.
-    let lock = fs::File::open(&path).unwrap();
-    lock.lock().unwrap();
-
-    let mut document: Value = fs::read_to_string(&path).unwrap().parse().unwrap();
-    let mut outdated = Vec::new();
-    let mut schemas: BTreeMap<_, _> = RESPONSES.iter().map(|derive| derive()).chain(composed::schemas()).collect();
+/// Adds the schemas that no route declares, and opens those that responses repeat.
+pub(crate) fn complete(mut schemas: BTreeMap<String, Value>) -> BTreeMap<String, Value> {
+    schemas.extend(RESPONSES.iter().map(|derive| derive()).chain(composed::schemas()));
     for (name, schema) in Messages::openapi().components.unwrap().schemas {
         let RefOr::T(schema) = schema else { continue };
         schemas.entry(name).or_insert_with(|| as_published(json!(schema), None));
@@ -237,22 +248,10 @@ fn openapi_document_has_the_schemas_of_the_messages() {
 
     composed::add_unions(&mut schemas);
     composed::add_item_bounds(&mut schemas);
-    for (name, mut schema) in schemas {
-        if ALSO_IN_RESPONSES.contains(&name.as_str()) {
-            schema.as_object_mut().unwrap().remove("additionalProperties");
-        }
-        if document["components"]["schemas"][&name] != schema {
-            document["components"]["schemas"][&name] = schema;
-            outdated.push(name);
-        }
+    for name in ALSO_IN_RESPONSES {
+        schemas.get_mut(*name).unwrap().as_object_mut().unwrap().remove("additionalProperties");
     }
-
-    if std::env::var_os("KEYWARD_BLESS").is_some() {
-        document.sort_all_objects();
-        fs::write(&path, format!("{document:#}\n")).unwrap();
-    } else {
-        assert!(outdated.is_empty(), "run this test with KEYWARD_BLESS=1 to regenerate {outdated:?}");
-    }
+    schemas
 }
 
 /// The value of a new version.
@@ -272,7 +271,7 @@ fn text_or_object(description: &str) -> Schema {
     Schema::OneOf(OneOfBuilder::new().item(text).item(object).description(Some(description)).build())
 }
 
-fn response<T: ToSchema + Default + Serialize>() -> (String, Value) {
+pub(crate) fn response<T: ToSchema + Default + Serialize>() -> (String, Value) {
     let mut schema = json!(T::schema());
     // A flattened part comes first, and has its own schema.
     let own = if schema["allOf"].is_array() { &mut schema["allOf"][1] } else { &mut schema };
@@ -282,7 +281,7 @@ fn response<T: ToSchema + Default + Serialize>() -> (String, Value) {
 
 /// A request, which refuses unknown fields, omits a `None`. A response has null there, unless it says `nullable = false` or
 /// its `default` value omits the field. A field that can be omitted takes null only if its description mentions null.
-fn as_published(mut schema: Value, default: Option<&Value>) -> Value {
+pub(crate) fn as_published(mut schema: Value, default: Option<&Value>) -> Value {
     let is_request = schema["additionalProperties"] == false;
     let mut required = schema["required"].as_array().cloned().unwrap_or_default();
     for (name, field) in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {

@@ -89,7 +89,7 @@ impl Drop for SecretData {
     }
 }
 
-fn wipe(value: &mut Value) {
+pub(crate) fn wipe(value: &mut Value) {
     match value {
         Value::String(text) => text.wipe(),
         Value::Array(items) => items.iter_mut().for_each(wipe),

@@ -5,6 +5,7 @@
 
 mod admit;
 mod coerce;
+mod message;
 mod query;
 mod schema;
 mod settings;
@@ -19,7 +20,9 @@ use keyward_policy::Parameters;
 use serde_json::Value;
 
 use super::json::{Kind, Object, Raw};
+pub use admit::unknown_parameter;
 pub use coerce::{parse_bool, weak_int, weak_string};
+pub use message::COERCION;
 pub use query::BadForm;
 pub use schema::{Field, Support, Type};
 pub use settings::{Member, ReadSetting, Setting};

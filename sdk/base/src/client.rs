@@ -12,6 +12,7 @@ mod patience;
 mod relay;
 mod reports;
 mod retry;
+mod routes;
 mod step_up;
 mod upload;
 
@@ -425,14 +426,7 @@ impl Client {
             let url = node.url(method, path, query)?;
             node.intercept(&Request { method, path, url: &url, body, is_upload: false })?;
 
-            let verb = match method {
-                Method::Get | Method::List => reqwest::Method::GET,
-                Method::Put => reqwest::Method::PUT,
-                Method::Post => reqwest::Method::POST,
-                Method::Patch => reqwest::Method::PATCH,
-                Method::Delete => reqwest::Method::DELETE,
-            };
-
+            let verb = method.http();
             let credentials = node.credentials(verb.as_str(), &url)?;
             let mut request = node.http.request(verb, url).headers(node.extra.clone()).headers(credentials);
             if let Some((name, value)) = extra_header {

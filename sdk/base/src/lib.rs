@@ -41,6 +41,8 @@ mod request;
 mod response;
 mod tenants;
 
+pub use keyward_api::route::Method;
+
 pub use self::auth::Login;
 pub use self::client::{
     Client, DpopSigner, GRANT_HEADER, Patience, Relay, RelayBody, StepUp, StepUpOutcome, diagnose, encode_path,
@@ -52,7 +54,7 @@ pub use self::error::{Authority, Error, ErrorDetails, Fault, Refusal, TokenSent,
 pub use self::events::Event;
 pub use self::mfa::Proved;
 pub use self::reference::{NativeRead, Reference};
-pub use self::request::{Method, Request};
-pub use self::response::Response;
+pub use self::request::Request;
+pub use self::response::{Reply, Response};
 pub use self::tenants::Described;
 pub use self::tls::{Identity, Trust};

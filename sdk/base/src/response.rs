@@ -15,6 +15,14 @@ pub struct Response {
     pub body: Value,
 }
 
+/// The response of one of Keyward's own routes.
+pub struct Reply<Out> {
+    /// The route's message.
+    pub message: Out,
+    /// The response as the server sent it, with its warnings.
+    pub response: Response,
+}
+
 impl Response {
     /// The whole body as a message of [`keyward_api`].
     ///

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use keyward_api::conditions::{Missing, STEP_UP_REQUIRED};
 use keyward_api::error::{Problem, messages};
+use keyward_api::route::{self, EncodedRequest};
 use keyward_api::texts;
 use keyward_api::unchanged::{UNCHANGED_HEADER, state};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -38,6 +39,22 @@ impl Call {
         let (query, headers, body) = Default::default();
         let call = Self { method, path: "/v1/".into(), query, headers, body, changes, is_guarded: changes };
         call.path(path)
+    }
+
+    /// A request to one of Keyward's own routes.
+    pub(crate) fn to_route(request: &EncodedRequest) -> Self {
+        let route = &request.route;
+        let path = route.fill(&mut |index, is_one_segment| {
+            utf8_percent_encode(&request.wildcards[index], if is_one_segment { SEGMENT } else { PATH }).to_string()
+        });
+
+        let mut call = Self::new(route.method.http(), "", route.changes);
+        call.path.push_str(&path);
+        call.body = request.body.as_ref().map(Value::to_string);
+        if route.method == route::Method::List {
+            call = call.query("list", true);
+        }
+        request.query.iter().fold(call, |call, (name, value)| call.query(name, value))
     }
 
     pub(crate) fn get(path: &str) -> Self {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keyward_api::error::GUARD_HEADER;
+use keyward_api::route;
 use keyward_model::text::pasted;
 use keyward_model::{Secret, Timestamp};
 use parking_lot::Mutex;
@@ -125,6 +126,11 @@ impl Context {
         let mut bytes = [0; 16];
         self.server.random(&mut bytes);
         hex::encode(bytes)
+    }
+
+    /// Calls one of Keyward's own routes as the person of the session.
+    pub(crate) async fn call<Out: DeserializeOwned>(&self, call: route::Call<Out>) -> Result<Out, Failure> {
+        Ok(call.read(&self.send(Call::to_route(&call.request)).await?)?)
     }
 
     /// Calls the API as the person of the session, and returns the body of the response; null if it has none.

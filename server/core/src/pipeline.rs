@@ -4,6 +4,7 @@ pub mod author;
 pub mod certificates;
 pub mod context;
 pub mod credential;
+pub mod declared;
 pub mod endpoint;
 pub mod grants;
 pub mod import;

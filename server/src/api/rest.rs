@@ -1,7 +1,5 @@
 //! `/api`: typed axum APIs, and the OpenAPI document.
 
-#[cfg(test)]
-mod openapi;
 #[expect(unused_qualifications, reason = "the utoipa macro emits fully qualified names")]
 mod secrets;
 

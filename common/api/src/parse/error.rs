@@ -16,7 +16,7 @@ pub struct ParseError {
 enum Defect {
     Missing,
     Duplicate,
-    UnknownField,
+    UnknownField(&'static [&'static str]),
     Type(&'static str),
     Variant(&'static [&'static str]),
     Value,
@@ -25,7 +25,15 @@ enum Defect {
 impl ParseError {
     /// Whether an object has a field that its type refuses. A `destination` counts as one value, which is then invalid.
     pub fn is_unknown_field(&self) -> bool {
-        self.defect == Defect::UnknownField && self.path.last() != Some(&"destination")
+        matches!(self.defect, Defect::UnknownField(_)) && self.path.last() != Some(&"destination")
+    }
+
+    /// The fields of the message, if the defect is an unknown one beside them.
+    pub fn known_fields(&self) -> Option<&'static [&'static str]> {
+        match self.defect {
+            Defect::UnknownField(known) if self.path.is_empty() => Some(known),
+            _ => None,
+        }
     }
 
     /// The outermost field that has the defect.
@@ -53,7 +61,7 @@ impl fmt::Display for ParseError {
         match self.defect {
             Defect::Missing => write!(f, "{place} is missing"),
             Defect::Duplicate => write!(f, "{place} is given twice"),
-            Defect::UnknownField => write!(f, "{place} has an unknown field"),
+            Defect::UnknownField(_) => write!(f, "{place} has an unknown field"),
             Defect::Type(what) => write!(f, "{place} must be {what}"),
             Defect::Variant(names) => write!(f, "{place} must be one of {}", names.join(", ")),
             Defect::Value => write!(f, "{place} has the wrong type or is out of range"),
@@ -73,8 +81,8 @@ impl de::Error for ParseError {
         Self::new(Defect::Variant(expected))
     }
 
-    fn unknown_field(_: &str, _: &'static [&'static str]) -> Self {
-        Self::new(Defect::UnknownField)
+    fn unknown_field(_: &str, expected: &'static [&'static str]) -> Self {
+        Self::new(Defect::UnknownField(expected))
     }
 
     fn missing_field(field: &'static str) -> Self {

@@ -3,23 +3,66 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use serde::de::value::{MapAccessDeserializer, StringDeserializer};
+use serde::de::value::{MapAccessDeserializer, SeqDeserializer, StringDeserializer};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::{Null, ParseError};
+use super::{Coercion, Null, ParseError};
 
 /// One JSON value.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'de> {
     pub(super) text: &'de str,
     pub(super) null: Null,
+    pub(super) coercion: Option<&'static Coercion>,
+    pub(super) coercion_of_members: Option<&'static Coercion>,
 }
 
 impl<'de> Reader<'de> {
     fn read<T: Deserialize<'de>>(self, what: &'static str) -> Result<T, ParseError> {
         serde_json::from_str(self.text).map_err(|_| ParseError::expected(what))
+    }
+
+    fn inner(self, value: &'de RawValue) -> Self {
+        Self { text: value.get(), null: self.null, coercion: self.coercion_of_members, coercion_of_members: None }
+    }
+
+    fn boolean(self) -> Result<bool, ParseError> {
+        const WHAT: &str = "true or false";
+        let Some(coercion) = self.coercion else { return self.read(WHAT) };
+        (coercion.boolean)(self.text).ok_or_else(|| ParseError::expected(WHAT))
+    }
+
+    fn unsigned(self) -> Result<u64, ParseError> {
+        self.integer("a whole number from 0")
+    }
+
+    fn signed(self) -> Result<i64, ParseError> {
+        self.integer("a whole number")
+    }
+
+    fn number(self) -> Result<f64, ParseError> {
+        self.read("a number")
+    }
+
+    fn integer<T: Deserialize<'de> + TryFrom<i64>>(self, what: &'static str) -> Result<T, ParseError> {
+        let Some(coercion) = self.coercion else { return self.read(what) };
+        let number = (coercion.integer)(self.text).and_then(|number| T::try_from(number).ok());
+        number.map_or_else(|| self.read(what), Ok)
+    }
+
+    fn string(self) -> Result<String, ParseError> {
+        const WHAT: &str = "a string";
+        let Some(coercion) = self.coercion else { return self.read(WHAT) };
+        (coercion.text)(self.text).ok_or_else(|| ParseError::expected(WHAT))
+    }
+
+    /// The items of a coerced list; `None` for a list of anything but strings, which is read as it is.
+    fn coerced_strings(self) -> Result<Option<Vec<String>>, ParseError> {
+        let has_other_items = self.text.strip_prefix('[').is_some_and(|rest| !rest.trim_start().starts_with('"'));
+        let Some(coercion) = self.coercion.filter(|_| !has_other_items) else { return Ok(None) };
+        (coercion.texts)(self.text).map(Some).ok_or_else(|| ParseError::expected("a list of at most 1000 strings"))
     }
 
     fn json(self) -> serde_json::Deserializer<serde_json::de::StrRead<'de>> {
@@ -32,7 +75,7 @@ impl<'de> Reader<'de> {
 
     fn elements(self) -> Result<Elements<'de>, ParseError> {
         let elements: Vec<&RawValue> = self.read("a list")?;
-        Ok(Elements(elements.into_iter().map(|element| Self { text: element.get(), ..self }).collect()))
+        Ok(Elements(elements.into_iter().map(|element| self.inner(element)).collect()))
     }
 
     /// The members of an object. Those that are not in `fields` come first, so that a misspelt name is the first error.
@@ -45,7 +88,7 @@ impl<'de> Reader<'de> {
         let mut known = Vec::new();
         for (name, value) in self.json().deserialize_map(InOrder).map_err(|_| ParseError::expected("an object"))? {
             let field = fields.iter().copied().find(|field| *field == name);
-            let member = Member { name, field, value: Self { text: value.get(), ..self } };
+            let member = Member { name, field, value: self.inner(value) };
             if field.is_none() {
                 members.push_back(member);
             } else if !member.value.is_absent() {
@@ -59,9 +102,9 @@ impl<'de> Reader<'de> {
 }
 
 macro_rules! scalars {
-    ($visit:ident, $what:literal: $($method:ident)+) => {$(
+    ($visit:ident, $read:ident, $($method:ident)+) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
-            visitor.$visit(self.read($what)?)
+            visitor.$visit(self.$read()?)
         }
     )+};
 }
@@ -69,11 +112,11 @@ macro_rules! scalars {
 impl<'de> Deserializer<'de> for Reader<'de> {
     type Error = ParseError;
 
-    scalars!(visit_bool, "true or false": deserialize_bool);
-    scalars!(visit_u64, "a whole number from 0": deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
-    scalars!(visit_i64, "a whole number": deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
-    scalars!(visit_f64, "a number": deserialize_f32 deserialize_f64);
-    scalars!(visit_string, "a string": deserialize_str deserialize_string);
+    scalars!(visit_bool, boolean, deserialize_bool);
+    scalars!(visit_u64, unsigned, deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
+    scalars!(visit_i64, signed, deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
+    scalars!(visit_f64, number, deserialize_f32 deserialize_f64);
+    scalars!(visit_string, string, deserialize_str deserialize_string);
     serde::forward_to_deserialize_any!(char bytes byte_buf unit unit_struct tuple tuple_struct identifier);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
@@ -101,7 +144,10 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
-        visitor.visit_seq(self.elements()?)
+        match self.coerced_strings()? {
+            Some(strings) => visitor.visit_seq(SeqDeserializer::new(strings.into_iter())),
+            None => visitor.visit_seq(self.elements()?),
+        }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {

@@ -230,7 +230,12 @@ fn ignored_member(params: &Params<'_>, field: &Field, input: Input<'_>) -> Optio
 fn no_others(fields: &[Field]) -> Option<String> {
     fields.last().filter(|last| matches!(last.kind, Type::NoOthers))?;
     let known: Vec<_> = Field::flatten(fields).into_iter().map(Field::name).collect();
-    Some(format!("{UNKNOWN_PARAMETER}: this endpoint takes [{}]", known.join(", ")))
+    Some(unknown_parameter(&known))
+}
+
+/// The message for a parameter that is not among the `known` ones.
+pub fn unknown_parameter(known: &[&str]) -> String {
+    format!("{UNKNOWN_PARAMETER}: this endpoint takes [{}]", known.join(", "))
 }
 
 fn is_near(declared: &str, given: &str) -> bool {

@@ -7,6 +7,7 @@ use std::any::Any;
 use std::fmt;
 use std::future::ready;
 
+use keyward_api::route::Declaration;
 use keyward_cedar::Action;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretUri, Table};
@@ -42,6 +43,8 @@ use crate::tables::resources::Resources;
 pub struct Endpoint {
     /// The endpoint's name, such as `kv2.data.read`.
     pub name: &'static str,
+    /// The declaration of one of Keyward's own routes: see [`Endpoint::serving`]. Vault's routes have none.
+    pub route: Option<&'static Declaration>,
     /// The path pattern, relative to the mount. `*` matches one segment and `**` any remainder; the handler receives
     /// the text that the last one matched.
     pub pattern: &'static str,
@@ -276,6 +279,7 @@ impl Endpoint {
     /// Defaults for an endpoint that reads, and requires a token and a policy.
     pub const READ: Self = Self {
         name: "",
+        route: None,
         pattern: "",
         verbs: &[Operation::Read],
         fields: Field::OPEN,

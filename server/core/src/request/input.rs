@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use keyward_api::grant_requests::RequestedDestination;
-use keyward_api::{Null, ParseError};
+use keyward_api::{Coercion, Null, ParseError};
 use keyward_cedar::{Action, is_purpose};
 use keyward_model::{SecretBytes, SecretUri, Timestamp};
 use keyward_policy::Destination;
@@ -12,6 +12,7 @@ use keyward_wire::duration;
 use keyward_wire::json::{Kind, Object, Raw};
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::error::{Problem, Refusal};
 
@@ -21,6 +22,8 @@ pub const PAGE_MAX: usize = 1000;
 pub const INVALID_LIMIT: &str = "`limit` must be a number from 1 to 1000";
 /// The message for a cursor that no page gave.
 pub const INVALID_AFTER: &str = "`after` must be the `next` value of the previous page";
+/// More parameters than any query takes.
+const QUERY_PARAMETERS_MAX: usize = 64;
 /// The highest version number.
 const VERSION_MAX: u64 = 4_294_967_295;
 pub(crate) const INVALID_PURPOSE: &str =
@@ -54,7 +57,7 @@ impl From<ParseError> for Refusal {
     }
 }
 
-fn object<'a>(body: Option<&'a Object<'a>>) -> Result<Raw<'a>, Refusal> {
+pub(crate) fn object<'a>(body: Option<&'a Object<'a>>) -> Result<Raw<'a>, Refusal> {
     let Some(body) = body else { return Ok(Raw::trusted("{}")) };
     if body.get("uri").is_some() && body.get("mount").is_some() {
         return Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE));
@@ -185,6 +188,35 @@ pub fn destination(given: Option<&RequestedDestination>, action: Action) -> Resu
     Destination::parse(&given.connector, &given.host, given.port).map(Some).ok_or_else(|| invalid(MESSAGE))
 }
 
+/// Reads a query as a message of [`keyward_api`].
+///
+/// # Errors
+/// As [`Query::read`], or it is not a `T`.
+pub fn query<T: DeserializeOwned>(sent: &str) -> Result<T, Refusal> {
+    Ok(keyward_api::parse_coerced(&query_as_json(sent)?, Null::Invalid, Some(&QUERY_COERCION))?)
+}
+
+pub(crate) fn query_as_json(sent: &str) -> Result<String, Refusal> {
+    let members = Query::split(sent, &|_| true)?.0.into_iter().map(|(name, value)| (name, Value::String(value)));
+    Ok(Value::Object(members.collect()).to_string())
+}
+
+/// The values of a query are all strings, and each type has one spelling there.
+pub(crate) static QUERY_COERCION: Coercion = Coercion {
+    boolean: |json| Raw::trusted(json).string()?.parse().ok(),
+    integer: |json| Raw::trusted(json).string()?.parse().ok(),
+    text: |json| Raw::trusted(json).string().map(Cow::into_owned),
+    texts: |json| Some(Raw::trusted(json).string()?.split(',').map(str::to_owned).collect()),
+};
+
+/// The size of a page, which is [`PAGE_MAX`] unless the request gives one.
+///
+/// # Errors
+/// It is not from 1 to [`PAGE_MAX`].
+pub fn page_size(limit: Option<usize>) -> Result<usize, Refusal> {
+    Some(limit.unwrap_or(PAGE_MAX)).filter(|limit| (1..=PAGE_MAX).contains(limit)).ok_or_else(|| invalid(INVALID_LIMIT))
+}
+
 /// The parameters of a query.
 pub struct Query(Vec<(String, String)>);
 
@@ -195,15 +227,22 @@ impl Query {
     /// A parameter is not in `known`, is duplicated or has no `=`; an escape is invalid; or `mount` is given with a
     /// URI, which already names one.
     pub fn read(sent: &str, known: &[&str]) -> Result<Self, Refusal> {
+        Self::split(sent, &|name| known.contains(&name))
+    }
+
+    fn split(sent: &str, is_known: &dyn Fn(&str) -> bool) -> Result<Self, Refusal> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for pair in sent.split('&').filter(|_| !sent.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or(Refusal::Problem(Problem::AMBIGUOUS_QUERY))?;
             let name = decoded(name)?;
             let value = decoded(value)?;
+            if pairs.len() == QUERY_PARAMETERS_MAX {
+                return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
+            }
             if pairs.iter().any(|(known, _)| *known == name) {
                 return Err(Refusal::Problem(Problem::AMBIGUOUS_QUERY));
             }
-            if !known.contains(&name.as_str()) && name != "mount" {
+            if !is_known(&name) && name != "mount" {
                 return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
             }
             pairs.push((name, value));
@@ -214,7 +253,7 @@ impl Query {
             Some(_) if query.get("prefix").or_else(|| query.get("uri")).is_some() => {
                 Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE))
             }
-            Some(_) if !known.contains(&"mount") => Err(Refusal::Problem(Problem::UNKNOWN_FIELD)),
+            Some(_) if !is_known("mount") => Err(Refusal::Problem(Problem::UNKNOWN_FIELD)),
             _ => Ok(query),
         }
     }

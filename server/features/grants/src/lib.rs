@@ -11,12 +11,14 @@ use std::borrow::Cow;
 use keyward_api::Null;
 use keyward_api::grant_requests::{self, GrantRequest};
 use keyward_api::grants::{DeniedGrant, GrantPage, IssuedGrant, IssuedGrants, RevokeGrantsRequest, Revoked};
+use keyward_api::routes::grants::{GET_GRANT, LIST_GRANTS};
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsLease, SecretsRead, SecretsUse};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
@@ -42,7 +44,7 @@ pub static API: Engine = Engine {
 };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "grants.list", pattern: "", handler: Handler::Sync(|context, _| list(context)), ..READ },
+    Endpoint { name: "grants.list", handler: Handler::Sync(|context, _| list(context)), ..READ.serving(&LIST_GRANTS) },
     Endpoint {
         name: "grants.create",
         pattern: "",
@@ -63,7 +65,7 @@ const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, _| Box::pin(revoke(context))),
         ..REVOKE
     },
-    Endpoint { name: "grants.read", pattern: "*", handler: Handler::Sync(show), ..READ },
+    Endpoint { name: "grants.read", handler: Handler::Sync(show), ..READ.serving(&GET_GRANT) },
     Endpoint {
         name: "grants.delete",
         pattern: "*",
@@ -224,9 +226,9 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Query::read(&context.request.query, &[])?;
+    context.input(&GET_GRANT)?;
     let found = find_grant(context, id)?;
-    Ok(ApiResponse::bare(200, &json!(output::describe(&found.grant, context.worker.app.barrier.effective_now()))))
+    respond(&GET_GRANT, &output::describe(&found.grant, context.worker.app.barrier.effective_now()))
 }
 
 async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {

@@ -1,26 +1,9 @@
-use std::path::Path;
-
 use serde_json::Value;
 
 use super::*;
 
 fn document() -> Value {
     serde_json::from_str(DOCUMENT).unwrap()
-}
-
-#[test]
-fn checked_in_openapi_document_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/openapi.json");
-    // A test of `keyward-api` writes to the same file.
-    let lock = std::fs::File::open(&path).unwrap();
-    lock.lock().unwrap();
-    let written = std::fs::read_to_string(&path).unwrap();
-    let current = openapi::document(&described(true).split_for_parts().1, &written.parse().unwrap());
-    if std::env::var_os("KEYWARD_BLESS").is_some() {
-        std::fs::write(&path, current).unwrap();
-    } else {
-        assert!(written == current, "run this test with KEYWARD_BLESS=1 to regenerate docs/reference/openapi.json");
-    }
 }
 
 #[test]
