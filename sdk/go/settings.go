@@ -92,12 +92,11 @@ func (s *settings) readEnvironment() (err *Error) {
 			s.caFile = value
 		}
 	}
-	// Earlier releases ignored VAULT_CAPATH, which may be meant for another server.
-	if path := trim(s.env("KEYWARD_CAPATH")); path != "" && s.caFile == "" && s.caPEM == "" {
+	if name, path := s.env.find("CAPATH"); name != "" && s.caFile == "" && s.caPEM == "" {
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
 			s.caFile = path // as in Vault's clients
 		} else if s.caPEM = readAuthorities(path); s.caPEM == "" {
-			return configError("KEYWARD_CAPATH names no folder with a certificate")
+			return configError("%s names no folder with a certificate", name)
 		}
 	}
 	if s.certFile == "" && s.keyFile == "" {

@@ -198,8 +198,7 @@ function authorities(options: ClientOptions, env: Environment): string | undefin
   const found = variable(env, "CACERT", "CACERT_BYTES");
   if (found) return found.name.endsWith("_CACERT") ? readText(found.value, "the authorities") : found.value;
   const folder = variable(env, "CAPATH");
-  // Earlier releases ignored VAULT_CAPATH, which may be meant for another server.
-  return folder?.name === "KEYWARD_CAPATH" ? readFolder(folder) : undefined;
+  return folder && readFolder(folder);
 }
 
 /** Node's own authorities and the system's. */

@@ -188,8 +188,7 @@ def trust(
     if bool(client_cert) != bool(client_key):
         raise ConfigurationError("give both the client certificate and its key")
     authorities = _login.read_file(ca_file, "certificate authority") if ca_file else ca_pem
-    # Earlier releases ignored VAULT_CAPATH, which may be meant for another server.
-    if authorities is None and (folder := _login.trim(os.environ.get("KEYWARD_CAPATH", ""))):
+    if authorities is None and (folder := variable("CAPATH")):
         authorities = _authorities_in(folder)
     return Trust(authorities, server_name or variable("TLS_SERVER_NAME"), client_cert, client_key)
 
@@ -200,7 +199,7 @@ def _authorities_in(folder: str) -> str:
             return _login.read_file(folder, "certificate authority")
         files = sorted(path for path in Path(folder).iterdir() if path.is_file())
     except OSError as error:
-        raise ConfigurationError(f"cannot read KEYWARD_CAPATH: {error.strerror}") from None
+        raise ConfigurationError(f"cannot read {variable_name('CAPATH')}: {error.strerror}") from None
     return "\n".join(_login.read_file(path, "certificate authority") for path in files)
 
 

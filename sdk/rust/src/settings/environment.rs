@@ -88,8 +88,7 @@ impl Environment {
         match self.first(&["CACERT", "CACERT_BYTES"]) {
             Some(Variable { name, value }) if name.ends_with("_BYTES") => Trust::Text(value.to_owned()),
             Some(Variable { value, .. }) => Trust::File(value.to_owned()),
-            // Earlier releases ignored `VAULT_CAPATH`, which may be meant for another server.
-            None => match self.exactly("KEYWARD_CAPATH") {
+            None => match self.get("CAPATH") {
                 // As in Vault's clients.
                 Some(Variable { value, .. }) if Path::new(value).is_file() => Trust::File(value.to_owned()),
                 Some(Variable { value, .. }) => Trust::Directory(value.to_owned()),

@@ -84,8 +84,11 @@ pub(super) fn variables(world: &mut World) {
         check_keywards_prefix_under_the_name_vault(world, &plain[0].1, &login);
     }
 
-    let leftover = [("KEYWARD_ADDR", plain[0].1.clone()), ("VAULT_CAPATH", world.home("missing"))];
-    assert!(read(world, Client::Library, &[login.as_slice(), &leftover].concat()), "VAULT_CAPATH stops a library");
+    for row in table.iter().filter(|row| row.0 == "CAPATH") {
+        for prefix in ["BAO_", "VAULT_"] {
+            check(world, Client::Library, prefix, &login, row);
+        }
+    }
 
     for (client, prefix) in clients {
         for row in &table {
