@@ -21,7 +21,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-BASELINE = "c515247f"
+BASELINE = (ROOT / "tests/older-releases.txt").read_text().splitlines()[-1].split()[0]
 SPREAD_MAX = 0.03
 KEYS = 1000
 START_SECONDS = 60

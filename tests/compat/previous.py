@@ -29,8 +29,8 @@ def main(command: str, source: str = "", *parts: str) -> list[str]:
 
 
 def check_rows(breaks: list[dict], changelog: str) -> list[str]:
-    """Each break quotes the first cell of one row in the changelog's first section."""
-    cells = re.findall(r"^\| (.*?) \|", changelog.split("\n## ")[1], re.MULTILINE)[1:]
+    """Each break quotes the first cell of one row in the changelog's first section. A table's heading is no row."""
+    cells = re.findall(r"^\| (.*?) \|.*\n(?!\|-)", changelog.split("\n## ")[1], re.MULTILINE)
     problems = []
     for entry in breaks:
         if not entry.get("row") or entry.keys() - {"row"} not in KINDS:

@@ -95,6 +95,14 @@ pub fn previous_release() -> Option<PathBuf> {
     Some(suite::cache_dir("releases").join(commit).join("keyward")).filter(|binary| binary.is_file())
 }
 
+/// Returns the newest data format that the previous release knows.
+///
+/// # Panics
+/// `tests/older-releases.txt` names none.
+pub fn previous_format() -> u32 {
+    rows(OLDER_RELEASES).next().and_then(|(_, format)| format.parse().ok()).expect("a commit and its format")
+}
+
 /// Splits each line of a table into its first word and the rest, without comments.
 fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = table.lines().filter(|line| !line.starts_with('#'));

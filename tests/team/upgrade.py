@@ -18,7 +18,6 @@ from fixture import guides
 from fixture.applications import Service
 from fixture.clock import eventually
 from fixture.cluster import Node
-from fixture.person import Person
 from fixture.strict import StrictTeam
 from fixture.team import credential
 from fixture.traffic import Outcome, Traffic
@@ -38,15 +37,8 @@ def main() -> None:
 
     arguments.folder.mkdir()
     team = StrictTeam(arguments.folder.resolve(), arguments.host)
-    team.person_type = PersonOfBothReleases
     with team.running(arguments.older):
         Upgrade(team, arguments.binary).run()
-
-
-class PersonOfBothReleases(Person):
-    def answer(self, screen: str) -> str | None:
-        """Only the previous release asks in these words."""
-        return "yes" if screen.endswith("(yes/no): ") else super().answer(screen)
 
 
 class Upgrade:
@@ -66,7 +58,7 @@ class Upgrade:
             for node in self.leader_last():
                 with self.step(f"the upgrade of {node.name}"):
                     self.replace(node)
-            with self.step("the new format"):
+            with self.step("the end of the upgrade"):
                 self.finish()
 
         self.check_requests()
@@ -181,8 +173,7 @@ class Upgrade:
     def check_doctor(self, is_mixed: bool = False) -> None:
         for finding in warnings_of_doctor(self.team.at_work("olga")):
             is_earlier = (finding["check"], finding["what"]) in self.earlier_warnings
-            is_skipped = (finding["check"], finding["status"]) == ("incidents", "skipped")
-            is_expected = is_mixed and (finding["check"] == "versions" or is_skipped)
+            is_expected = is_mixed and finding["check"] == "versions"
             assert is_earlier or is_expected, f"`doctor` has a new warning: {finding}"
 
 

@@ -59,10 +59,6 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 "if it was never initialised: `keyward operator init`".into(),
             ],
         ),
-        404 if server_message.contains(texts::NO_ROUTE) && path.split('/').next() == Some("rotations") => (
-            "the server, or the leader of its cluster, runs a release without rotations".into(),
-            vec!["see the release of each node: `keyward operator members`".into()],
-        ),
         404 if server_message.contains(texts::NO_ROUTE) => {
             let command = if path.starts_with("auth/") { "auth" } else { "secrets" };
             (format!("nothing is mounted at `{path}`"), vec![format!("see what is mounted: `keyward {command} list`")])
@@ -393,14 +389,9 @@ mod tests {
     }
 
     #[test]
-    fn hints_fit_rotations_and_readers() {
-        for (status, path, error, needle) in [
-            (404, "rotations/latest", "no handler for route \"rotations\"", "a release without rotations"),
-            (403, "sys/readers/secret/a", "1 error occurred:\n\t* permission denied\n\n", "the secret's metadata"),
-        ] {
-            let text = refused(status, "GET", path, error, sent());
-            assert!(text.contains(needle) && !text.contains("capabilities"), "{text}");
-        }
+    fn hint_fits_readers() {
+        let text = refused(403, "GET", "sys/readers/secret/a", "1 error occurred:\n\t* permission denied\n\n", sent());
+        assert!(text.contains("the secret's metadata") && !text.contains("capabilities"), "{text}");
     }
 
     #[test]

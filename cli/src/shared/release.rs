@@ -7,7 +7,7 @@ use crate::error::CliError;
 use crate::terminal::input;
 
 /// The major and minor number of the oldest release with which this command line works.
-const OLDEST: [u64; 2] = [0, 21];
+const OLDEST: [u64; 2] = [0, 22];
 
 /// Guards a request whose limit another server would ignore, so that it would hand out more than the user asked for.
 ///
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn releases_are_compared_by_number() {
-        assert!(["0.21.0", "0.22.0-rc1", "0.100.0", "1.0.0"].into_iter().all(is_supported));
-        assert!(!["0.20.9", "0.3.0", "", "unknown"].into_iter().any(is_supported));
+        assert!(["0.22.0", "0.23.0-rc1", "0.100.0", "1.0.0"].into_iter().all(is_supported));
+        assert!(!["0.21.9", "0.3.0", "", "unknown"].into_iter().any(is_supported));
     }
 }

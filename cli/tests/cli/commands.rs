@@ -784,13 +784,13 @@ fn path_help_never_reads_the_path_on_keyward() {
 
 #[test]
 fn a_limit_that_the_server_would_ignore_is_not_sent() {
-    for status in [json!({"version": "1.20.0"}), json!({"keyward_version": "0.20.0"})] {
+    for status in [json!({"version": "1.20.0"}), json!({"keyward_version": "0.21.0"})] {
         let server = Responder::start().on("GET /v1/sys/seal-status", 200, status);
         for command in
             [&["operator", "join-token", "-replica"][..], &["operator", "generate-root", "-init", "-tenant=a"]]
         {
             let run = server.run(command, "").expect(1);
-            assert!(run.err.contains("needs a server of Keyward 0.21 or newer"), "{}", run.err);
+            assert!(run.err.contains("needs a server of Keyward 0.22 or newer"), "{}", run.err);
         }
         assert_eq!(server.count("POST") + server.count("PUT"), 0);
     }

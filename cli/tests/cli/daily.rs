@@ -236,7 +236,7 @@ fn a_file_of_variables_takes_a_few_requests() {
     let lines: Vec<_> = (0..1000).map(|number| format!("NAME_{number}=value\n")).collect();
     std::fs::write(home.path().join("all.env"), lines.concat()).unwrap();
     std::fs::write(home.path().join("keyward.env"), "*=secret/shop").unwrap();
-    let server = responder(json!({"keyward_version": "0.21.0"}));
+    let server = responder(json!({"keyward_version": "0.22.0"}));
     let server = server.on("POST /v1/bulk", 200, json!({"results": [{"status": "done", "version": 4}]}));
 
     server.run_at(home.path(), &["set", "@all.env"], "", &[("KEYWARD_TOKEN", "test-token")]).expect(0);
@@ -246,7 +246,7 @@ fn a_file_of_variables_takes_a_few_requests() {
 
 #[test]
 fn the_server_generates_the_value() {
-    let server = responder(json!({"keyward_version": "0.21.0"}));
+    let server = responder(json!({"keyward_version": "0.22.0"}));
     let server = server.on("POST /v1/bulk", 200, json!({"results": [{"status": "done", "version": 4}]}));
     server.run(&["set", "-secret=secret/shop", "-generate", "KEY"], "").expect(0);
 

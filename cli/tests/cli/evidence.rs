@@ -156,7 +156,6 @@ fn the_files_and_the_server_find_the_same_records_of_a_folder() {
 
     let table = team.out("audit search -secret=secret/prod/ -action=read");
     assert_eq!(column(&table, "Action"), ["names only", "read"]);
-    assert_eq!(team.out("audit search -secret=secret/prod/ -action=read -cluster"), table);
     let folder = team.out("read -field=folder sys/audit-key");
     assert_eq!(team.out(&format!("audit search -secret=secret/prod/ -action=read -from={folder}")), table);
 }

@@ -1,7 +1,8 @@
 //! Data that the previous release would misread is written only once the upgrade is finished.
 //!
-//! Formats are consecutive numbers, which `docs/operate/upgrade.md` lists. This release writes two: the previous
-//! release's, [`format::FLOOR`], and its own, which only a new installation and `sys/cluster/formats` put in use.
+//! Formats are consecutive numbers, which `docs/operate/upgrade.md` lists. A release writes the previous
+//! release's, [`format::FLOOR`]. It may add one, [`build::FORMAT`], which only a new installation and
+//! `sys/cluster/formats` put in use.
 
 use keyward_api::texts::NEEDS_FORMAT;
 use keyward_node::build;
@@ -10,8 +11,8 @@ use keyward_storage::Reader;
 
 use crate::error::Refusal;
 
-// The next format makes the present one the floor, and ends the present uses of `is_previous`.
-const _: () = assert!(build::FORMAT == format::FLOOR + 1);
+// The next release makes this one's format the floor, which ends all uses of `is_previous` and `require_newest`.
+const _: () = assert!(matches!(build::FORMAT.checked_sub(format::FLOOR), Some(0 | 1)));
 
 /// Whether the previous release's format is still in use, so that its nodes may have to read what this command writes.
 ///

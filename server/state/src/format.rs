@@ -11,7 +11,7 @@ use crate::tenant::Tenant;
 
 /// The format of the previous release, and the lowest that this one writes. A leader that finds a lower one raises it in
 /// its first command. No row is rewritten, so the decoders of all formats stay.
-pub const FLOOR: u32 = 17;
+pub const FLOOR: u32 = 18;
 /// The key of the row in [`Table::Tenants`]: the id of the tenant `default`.
 pub const ROW: &[u8] = &[0; 16];
 /// The format of a state without the row.

@@ -11,6 +11,8 @@ use keyward_tests::server::{Server, binary};
 use keyward_tests::{prerequisite, suite};
 use serde_json::{Value, json};
 
+use crate::formats;
+
 const ALL: [usize; 3] = [0, 1, 2];
 
 #[test]
@@ -61,16 +63,21 @@ fn diagnoses_each_step_of_a_cluster_failure() {
 #[test]
 fn lists_the_format_as_an_open_step_of_an_upgrade() {
     let Some(older) = prerequisite::require_previous_release() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = Server::of_release(&older, dir.path());
-    let root = server.initialise();
-    server.stop();
+    // The previous release leaves the format of its own predecessor in use, so its upgrade is open.
+    let (dir, recorded) = formats::unpack(&suite::data(&format!("formats/{}", prerequisite::previous_format() - 1)));
+    let data = dir.path().join("data");
+    let root = recorded["root_token"].as_str().unwrap();
+    let step = "skipped versions: the upgrade is not finished: new features";
+    let finish = |server: &Server, is_open: bool| {
+        assert_eq!(doctor(&server.address, root, &[]).contains(step), is_open);
+        assert_eq!(keyward(&server.address, root, &["operator", "formats", "-upgrade"]).0, 0);
+        assert!(!doctor(&server.address, root, &[]).contains(step));
+    };
 
-    let server = Server::durable(dir.path());
-    let step = "skipped versions: the upgrade is not finished";
-    assert_contains(&doctor(&server.address, &root, &[]), step);
-    assert_eq!(keyward(&server.address, &root, &["operator", "formats", "-upgrade"]).0, 0);
-    assert!(!doctor(&server.address, &root, &[]).contains(step));
+    let mut server = Server::of_release(&older, &data);
+    finish(&server, true);
+    server.stop();
+    finish(&Server::durable(&data), prerequisite::previous_format() < FORMAT);
 }
 
 #[test]

@@ -105,22 +105,6 @@ fn assert_checklist(before: &mut Value, now: &Value) {
     }
 }
 
-/// Replays the requests against the previous release, which wrote the sample and so responds in the recorded form.
-fn compare_after_downgrade(server: &Server, responses: &[Value]) {
-    for exchange in responses {
-        let path = exchange["path"].as_str().unwrap();
-        let (mut before, now) = replay(server, exchange);
-        // The upgrade guide lists this: an incident stops following its rotation. The value must still be exposed.
-        if path.starts_with("sys/incidents/") && before["data"]["totals"]["rotating"] != 0 {
-            let incident = &mut before["data"];
-            remove(&mut incident["totals"], &["automatic", "rotating"]);
-            remove(&mut incident["secrets"][0], &["state", "detail", "rotation", "request_id"]);
-            remove(&mut incident["served"][0], &["actor", "next"]);
-        }
-        assert_preserved(&before, &now, path);
-    }
-}
-
 fn remove(object: &mut Value, names: &[&str]) {
     object.as_object_mut().unwrap().retain(|name, _| !names.contains(&name.as_str()));
 }
@@ -164,7 +148,7 @@ fn assert_opens_intact(format: &Path) {
 fn samples() -> Vec<u32> {
     let entries = std::fs::read_dir(suite::data("formats")).unwrap();
     let formats: Vec<_> = entries.filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok()).collect();
-    assert!(formats.contains(&(FORMAT - 1)), "the previous release's format has no sample");
+    assert!(formats.contains(&prerequisite::previous_format()), "the previous release's format has no sample");
     formats
 }
 
@@ -258,12 +242,12 @@ fn the_older_read_of_a_namesake_does_not_extend_the_time_of_a_token() {
 #[test]
 fn the_first_write_raises_a_lower_format_to_that_of_the_previous_release() {
     let in_use = |server: &Server| server.seal_status()["keyward_formats"]["in_use"].take();
-    for format in [1, 12, 16] {
+    for format in [1, 12, 17] {
         let (dir, recorded) = unpack(&suite::data(&format!("formats/{format}")));
         let server = Server::durable(&dir.path().join("data"));
         let mut root = server.client().with_token(recorded["root_token"].as_str().unwrap());
         root.post("deep/er/data/new", &json!({"data": {}})).expect(200);
-        assert_eq!(in_use(&server), FORMAT - 1, "from format {format}");
+        assert_eq!(in_use(&server), prerequisite::previous_format(), "from format {format}");
     }
 
     let (dir, _) = unpack(&suite::data("formats/12"));
@@ -272,7 +256,7 @@ fn the_first_write_raises_a_lower_format_to_that_of_the_previous_release() {
     restore.env_clear().env("KEYWARD_ADDR", &server.address).args(["operator", "restore", "-key-file"]);
     restore.arg(dir.path().join("data/seal/key")).arg(suite::data("formats/12/backup.snap"));
     assert!(restore.output().unwrap().status.success());
-    assert_eq!(in_use(&server), FORMAT - 1);
+    assert_eq!(in_use(&server), prerequisite::previous_format());
 }
 
 #[test]
@@ -297,18 +281,14 @@ fn an_upgrade_names_and_covers_the_mounts_of_an_old_sample() {
 #[test]
 fn the_previous_release_and_this_one_take_turns_on_one_data_directory() {
     let Some(older) = prerequisite::require_previous_release() else { return };
-    let (dir, recorded) = unpack(&suite::data(&format!("formats/{}", FORMAT - 1)));
+    let (dir, recorded) = unpack(&suite::data(&format!("formats/{}", prerequisite::previous_format())));
     let data = dir.path().join("data");
     let reads = recorded["answers"].as_array().unwrap().split_last().unwrap().1;
     let root = recorded["root_token"].as_str().unwrap();
     for version in 1..=6 {
         let is_older = version % 2 == 0;
         let mut server = if is_older { Server::of_release(&older, &data) } else { Server::durable(&data) };
-        if is_older {
-            compare_after_downgrade(&server, reads);
-        } else {
-            compare(&server, reads);
-        }
+        compare(&server, reads);
         let mut client = server.client().with_token(root);
         let written = client.post("deep/er/data/new", &json!({"data": {"version": version}})).expect(200).json();
         assert_eq!(written["data"]["version"], version);

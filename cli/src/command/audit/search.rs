@@ -69,9 +69,6 @@ pub(crate) struct Search {
     /// Only gains and losses of rights, with their approvers; with -secret, those that may reach that path
     #[arg(long, conflicts_with = "denied")]
     rights: bool,
-    /// Have the server search all nodes, which is the default
-    #[arg(long = "cluster", hide = true, conflicts_with = "from")]
-    _cluster: bool,
     /// Search these directories, archives and files of one or more nodes, instead of the cluster
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from: Vec<PathBuf>,

@@ -41,9 +41,6 @@ pub(super) struct Record {
     /// The directory's id of the entry, which survives a new name.
     pub(super) id: Option<String>,
     pub(super) groups: BTreeSet<String>,
-    /// Unused, but the decoder of format 17 requires it.
-    #[serde(skip_deserializing)]
-    pub(super) password_time: String,
     /// Older tokens are not renewed.
     pub(super) valid_from: Option<Timestamp>,
     /// Whether a renewal found no entry.

@@ -44,9 +44,6 @@ pub(crate) struct Known {
     /// The newest version in which it was exposed.
     version: Option<u64>,
     fate: Fate,
-    /// Unused. Release 0.21 requires it.
-    #[serde(default)]
-    is_old: bool,
     /// The person, hook or incident that has said so.
     revoked_by: Option<String>,
 }
@@ -87,7 +84,6 @@ impl Known {
             is_copy: false,
             version,
             fate: Fate::Served,
-            is_old: false,
             revoked_by: None,
         }
     }

@@ -59,12 +59,6 @@ pub(crate) struct Principal {
     pub(crate) is_unconfirmed: bool,
     /// Its names in read counts that have no origins.
     pub(crate) names: Vec<String>,
-    /// Unused. Release 0.21 requires it.
-    #[serde(default)]
-    filters: Vec<serde_json::Value>,
-    /// Unused. Release 0.21 requires it.
-    #[serde(default)]
-    gaps: Vec<String>,
 }
 
 /// The only principal that `text` means; `None` if there is none.

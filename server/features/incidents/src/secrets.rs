@@ -37,9 +37,6 @@ pub(crate) struct ExposedVersion {
     /// Whether the principal stored it.
     #[serde(default)]
     pub(crate) is_written: bool,
-    /// Unused. Release 0.21 requires it.
-    #[serde(default)]
-    is_rotated: bool,
     #[serde(default)]
     pub(crate) trace: Trace,
     /// The sessions that it and the earlier versions may have opened.

@@ -31,7 +31,6 @@ use keyward_api::rotations::{Hooks, StartRequest, Strategy};
 use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
 use keyward_core::authorization::secret::{Authorizer, ReadMetadata};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::formats;
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::input::invalid;
@@ -205,9 +204,6 @@ pub async fn set(
 
     let put = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, administer.mount())?;
-        if rules.expires.is_some() {
-            formats::require_newest(draft)?;
-        }
         let read = earlier.iter().find(|it| it.key == schedule.key).map(|it| it.revision);
         if changes.is_some() && rows::revision(draft, schedule)? != read {
             return Err(Refusal::explained(Problem::CAS_MISMATCH, "somebody has just changed the schedule: try again"));

@@ -59,9 +59,6 @@ pub(crate) struct Answer {
     /// For `with_older`: the time of the newest record that predates origins, whether it matches or not.
     #[serde(default)]
     pub(crate) older: Option<Timestamp>,
-    /// Always true. Release 0.21 ignores an answer without it.
-    #[serde(default)]
-    pub(crate) knows_origins: bool,
     /// For the first page: the log entries of which the member has no records.
     #[serde(default)]
     pub(crate) unrecorded: Vec<Span>,
@@ -94,7 +91,7 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
         checkpoints: Prefilter::new(&checkpoints),
         buffer: Vec::new(),
         found_bytes: 0,
-        answer: Answer { knows_origins: true, ..Answer::default() },
+        answer: Answer::default(),
     };
 
     let rank = |stream: &str, first: u64| (stream == files.stream, stream.to_owned(), first);

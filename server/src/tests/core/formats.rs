@@ -19,6 +19,8 @@ use crate::testing::people::{as_root, person, policy};
 use crate::testing::{activate_rules, on_a_node, on_a_node_with, send_request, tenant};
 
 const PATH: &str = "sys/cluster/formats";
+/// The format before the newest. Only a leader's first command raises it to the floor, so a test can put it in use.
+const PREVIOUS: u32 = build::FORMAT - 1;
 /// A use of each kind of mount that can predate rules.
 const USES: [(&str, &str, &str); 3] = [
     ("POST", "t/encrypt/k", r#"{"plaintext":"eA=="}"#),
@@ -33,7 +35,7 @@ async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<
 }
 
 async fn use_previous_format(worker: &Worker) {
-    let row = json!({ "name": "default", "format": FLOOR }).to_string();
+    let row = json!({ "name": "default", "format": PREVIOUS }).to_string();
     write(worker, |draft| Ok(draft.put(Table::Tenants, ROW, Columns::default(), row.as_bytes())?)).await.unwrap();
 }
 
@@ -94,7 +96,7 @@ fn the_newest_format_waits_for_every_member_and_for_an_operator() {
             write(worker, |draft| Ok(rows::put_node(draft, 2, &row)?)).await.unwrap();
         };
 
-        set_member(FLOOR).await;
+        set_member(PREVIOUS).await;
         let (status, text) = upgrade(worker, "").await;
         assert!(status == 400 && text.contains("not every member knows: `other`"), "{text}");
 

@@ -38,7 +38,7 @@ pub struct VersionInfo {
 /// Activates the version after `base`, with these edits. Edits that change nothing are omitted.
 ///
 /// # Errors
-/// `POLICY_VERSION_CONFLICT` if `base` is no longer active; too many documents; a member runs a release without rules.
+/// `POLICY_VERSION_CONFLICT` if `base` is no longer active; too many documents.
 pub fn apply(
     draft: &mut Draft<'_>,
     base: u64,

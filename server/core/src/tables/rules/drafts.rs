@@ -56,7 +56,7 @@ impl ProposedChange {
 /// Stores a draft. At the limit, the oldest is evicted if it is over a week old.
 ///
 /// # Errors
-/// There are too many. Some member runs a release without rules.
+/// There are too many.
 pub fn add(
     draft: &mut Draft<'_>,
     base_version: u64,

@@ -53,9 +53,6 @@ pub(super) const REFUSAL: &str = "this would bring back a value that";
 struct Mark {
     /// For a revoked part, it may be a rotation.
     incident: String,
-    /// Unused. Release 0.21 requires it.
-    #[serde(default)]
-    versions: Vec<(Id, u64)>,
     values: Vec<Fingerprints>,
     /// The key that was reported. It counts as a credential even if it looks like a setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]

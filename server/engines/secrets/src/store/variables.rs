@@ -11,7 +11,6 @@ use std::sync::Arc;
 use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, KeySource, Read, ReadMetadata, Reason};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::formats;
 use keyward_kv::changes::{Cause, Comparison, Open, Step, Undos, VariableChange};
 use keyward_kv::keys::{each_member, members};
 use keyward_kv::{Attribution, Resolution, SecretRecord, Selector, Version};
@@ -70,7 +69,7 @@ impl SecretStore {
         question: impl FnOnce(&SecretRecord, Undos, Open<'_>) -> T,
     ) -> Result<T, Refusal> {
         let fetched = fetch(read).await?;
-        let undos = undos(read)?;
+        let undos = undos(read);
         let found = find(read, &fetched, read.operation().reason)?;
         Ok(question(&found.record, undos, &mut |version: &Version| found.open(version).ok()))
     }
@@ -127,7 +126,6 @@ impl Served {
     ) -> Result<(), Refusal> {
         let edit = Edit::of(change.operation());
         let cause = match &edit {
-            Some(edit) if edit.cause == Cause::Undo && formats::is_previous(draft)? => Cause::Edit,
             Some(edit) => edit.cause,
             None if matches!(change.operation(), Change::Lifecycle(_)) => Cause::Promotion,
             None => Cause::Write,
@@ -231,7 +229,7 @@ pub(super) async fn history<O>(secret: &Authorization<'_, O>) -> Result<Variable
             comparison = Comparison::Hidden;
         }
     }
-    let undos = if may_read { undos(secret)? } else { Undos::Logged };
+    let undos = if may_read { undos(secret) } else { Undos::Logged };
 
     // A decision may read rows, which ends the snapshot that has the values. So all decisions come first.
     let found = find(secret, &fetched, Reason::Disclose)?;
@@ -239,9 +237,8 @@ pub(super) async fn history<O>(secret: &Authorization<'_, O>) -> Result<Variable
     Ok(VariableHistory { changes, record: Arc::clone(&found.record) })
 }
 
-fn undos<O>(secret: &Authorization<'_, O>) -> Result<Undos, Refusal> {
-    let is_logged = secret.mount().is_local() && !secret.worker().tables()?.is_previous_format();
-    Ok(if is_logged { Undos::Logged } else { Undos::Inferred })
+fn undos<O>(secret: &Authorization<'_, O>) -> Undos {
+    if secret.mount().is_local() { Undos::Logged } else { Undos::Inferred }
 }
 
 /// Logs the steps that only the versions of `before` tell, so that a destruction hides no author.

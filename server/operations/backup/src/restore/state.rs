@@ -76,8 +76,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let copy = manifest.clone();
     let open_seal = tokio::task::spawn_blocking(move || open_backup_seal(&app, &copy, &[])).await;
     let open_seal = open_seal.map_err(Refusal::internal)??;
-    // The command line of the previous release sends no changes without `replays_changes`.
-    let mut body = json!({ "key_file_opens": open_seal.is_some(), "replays_changes": true });
+    let mut body = json!({ "key_file_opens": open_seal.is_some() });
     if open_seal.is_none() {
         match open_by_key_service(&context.worker.app, &manifest).await {
             Ok((name, _)) => body["key_service"] = json!(name),

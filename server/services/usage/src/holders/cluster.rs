@@ -41,7 +41,7 @@ struct Answer {
     /// Whether a dropped report had a version that the query selects.
     has_dropped: bool,
     has_loss: bool,
-    /// Unused. Release 0.21 expects it in the message.
+    /// Unused. Release 0.22 expects it in the message.
     reserved: bool,
 }
 
