@@ -3,6 +3,7 @@
 #
 #   ./test.sh                          the tests of the main promises, none of which depends on speed
 #   ./test.sh --all                    everything; --rest runs only what the first command leaves out
+#   ./test.sh --landing                the part of --rest that must pass before a change lands
 #   ./test.sh --test cluster join::    the tests of one suite or crate whose names contain a text
 #   ./test.sh show:: --no-capture      one at a time, with their output
 set -euo pipefail

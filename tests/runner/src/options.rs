@@ -4,8 +4,8 @@ use std::num::NonZero;
 
 use crate::Result;
 
-const USAGE: &str = "usage: ./test.sh [--all | --rest | --benchmarks] [--test SUITE-OR-CRATE]… [--lib] [--release] \
-                     [--features LIST] [--no-capture] [PART-OF-A-NAME]…";
+const USAGE: &str = "usage: ./test.sh [--all | --rest | --landing | --benchmarks] [--test SUITE-OR-CRATE]… [--lib] \
+                     [--release] [--features LIST] [--no-capture] [PART-OF-A-NAME]…";
 /// Most tests wait for other processes, so one test does not keep a core busy.
 const SLOTS_PER_CORE: usize = 3;
 const SPARE_SLOTS_PER_CORE: usize = 2;
@@ -19,6 +19,8 @@ pub(crate) enum Scope {
     Default,
     /// All others.
     Rest,
+    /// Those others that must pass before a change lands.
+    Landing,
     All,
     /// Those that need the long mode to assert everything.
     Benchmarks,
@@ -72,6 +74,7 @@ impl Options {
                 "--no-capture" | "--nocapture" => (options.captures, options.slots) = (false, 1),
                 "--all" => options.scope = Scope::All,
                 "--rest" => options.scope = Scope::Rest,
+                "--landing" => options.scope = Scope::Landing,
                 "--benchmarks" => options.scope = Scope::Benchmarks,
                 "--" => {}
                 flag if flag.starts_with('-') => return Err(USAGE.into()),

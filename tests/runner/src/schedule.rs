@@ -32,7 +32,11 @@ enum Effect {
     Default,
     /// A default run leaves the test out, although a `default` line matches it.
     Except,
-    /// The test starts an older release.
+    /// The test need not pass before a change lands.
+    Full,
+    /// The test must pass before a change lands, although a `full` line matches it.
+    Landing,
+    /// The test starts an older release, which only a full run builds.
     Older,
 }
 
@@ -73,6 +77,8 @@ impl Schedule {
         match options.scope {
             Scope::Default => is_default,
             Scope::Rest => !is_default,
+            Scope::Landing if is_default || is_marked(Effect::Older) => false,
+            Scope::Landing => is_marked(Effect::Landing) || !is_marked(Effect::Full),
             Scope::All => true,
             Scope::Benchmarks => is_marked(Effect::Benchmark),
         }
@@ -109,6 +115,8 @@ impl Rule {
             "nightly" => Effect::Nightly,
             "default" => Effect::Default,
             "except" => Effect::Except,
+            "full" => Effect::Full,
+            "landing" => Effect::Landing,
             "older" => Effect::Older,
             number => Effect::Weight(number.parse().ok().filter(|weight| *weight > 0)?),
         };
@@ -119,7 +127,7 @@ impl Rule {
         match self.effect {
             Effect::Weight(weight) => Some(weight),
             Effect::Benchmark => options.is_long.then_some(options.slots),
-            Effect::Nightly | Effect::Default | Effect::Except | Effect::Older => None,
+            Effect::Nightly | Effect::Default | Effect::Except | Effect::Full | Effect::Landing | Effect::Older => None,
         }
     }
 

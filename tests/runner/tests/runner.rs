@@ -79,6 +79,17 @@ fn a_default_run_and_the_rest_add_up_to_all() {
 }
 
 #[test]
+fn a_landing_run_has_a_selection_of_a_large_suite_and_all_other_targets() {
+    let sample =
+        Sample::new("landing", "default suite passes\nfull suite\nlanding suite starts\nlanding suite passes\n");
+
+    let output = expect_exit(1, &mut sample.runner(&["--landing"]));
+
+    assert!(output.ends_with("\n1 passed, 1 failed\n"), "{output}");
+    assert!(output.contains("suite starts_a_daemon") && output.contains("from the docs"), "{output}");
+}
+
+#[test]
 fn a_default_run_builds_only_its_targets_and_names_the_others() {
     let sample = Sample::new("targets", "default suite passes\n");
     fs::write(sample.0.join("tests/large.rs"), "compile_error!(\"it was built\");").unwrap();
