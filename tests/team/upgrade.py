@@ -23,7 +23,6 @@ from fixture.team import credential
 from fixture.traffic import Outcome, Traffic
 
 UPGRADE_DAY = 14
-# It is outside production, because the older `kv import` cannot state a purpose.
 VAULT_JOURNAL = "vault/journal/"
 
 

@@ -318,7 +318,7 @@ pub(crate) fn decode_transfer_response(body: &[u8]) -> Option<Option<TransferLea
     finish(&fields, response)
 }
 
-/// Encodes a request for the read index, with the caller's vote. Older releases send no vote, and ignore it.
+/// Encodes a request for the read index, with the caller's vote.
 pub(crate) fn encode_read_request(vote: Option<Vote>) -> Vec<u8> {
     let mut out = Vec::new();
     vote.iter().for_each(|vote| put_vote(&mut out, vote));

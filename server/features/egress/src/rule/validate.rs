@@ -237,7 +237,12 @@ fn tls(tls: &mut Tls) -> Result<(), String> {
     require(pem.len() <= CA_BYTES_MAX, &format!("`ca_pem` is longer than {CA_BYTES_MAX} bytes"))?;
     require(!pem.contains("PRIVATE KEY"), "`ca_pem` holds a private key: give only certificates")?;
     Authorities::from_pem(pem.as_bytes()).map_err(|_| "`ca_pem` must hold valid certificates in PEM form")?;
-    *pem = pem.lines().map(trim).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect();
+    *pem = keyward_model::text::pem(pem)
+        .expose()
+        .lines()
+        .filter(|line| !line.is_empty())
+        .flat_map(|line| [line, "\n"])
+        .collect();
     Ok(())
 }
 
@@ -315,16 +320,12 @@ fn map_distinct(
     mut canonical: impl FnMut(&str) -> Result<String, String>,
 ) -> Result<(), String> {
     for entry in std::mem::take(list) {
-        let entry = canonical(trim(&entry))?;
+        let entry = canonical(entry.trim())?;
         if !list.contains(&entry) {
             list.push(entry);
         }
     }
     Ok(())
-}
-
-fn trim(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim()
 }
 
 fn require(holds: bool, otherwise: &str) -> Result<(), String> {

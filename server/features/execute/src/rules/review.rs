@@ -143,7 +143,7 @@ fn complete(rule: &mut Rule) -> Result<(), String> {
 }
 
 fn complete_statement(kind: Kind, statement: &mut Statement) -> Result<(), String> {
-    statement.text = statement.text.trim_start_matches('\u{feff}').trim().to_owned();
+    statement.text = statement.text.trim().to_owned();
     let count = count_parameters(kind, &statement.text)?;
     if count > PARAMETERS_MAX {
         return Err(format!("has more than {PARAMETERS_MAX} parameters"));

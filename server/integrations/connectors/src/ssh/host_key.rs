@@ -19,7 +19,7 @@ enum Pin {
 impl HostKey {
     /// Reads one line of a `.pub` file, of `known_hosts` or of `ssh-keyscan`, or a fingerprint `SHA256:…`.
     pub fn parse(text: &str) -> Option<Self> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = text.trim();
 
         // A marker of `known_hosts` means that the key is revoked, or is not the host's own.
         if text.contains('\n') || text.starts_with(['@', '#']) {
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn keys_are_read_as_tools_print_them() {
         let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43));
-        for line in [format!("\u{feff}{key} root@host\r\n"), format!("[host]:22\t{key}")] {
+        for line in [format!("{key} root@host\r\n"), format!("[host]:22\t{key}")] {
             assert_eq!(HostKey::parse(&line).unwrap().to_string(), key);
         }
         let fingerprint = format!("SHA256:{}", "A".repeat(43));

@@ -22,7 +22,7 @@ fn only_registered_commands_run_on_the_pinned_host() {
         { "id": "hang", "template": "exec sleep 2" },
     ]);
     // The server prefers its other key.
-    let host_keys = [sshd.file(&format!("{}.pub", HOST_KEYS[1]))];
+    let host_keys = [format!("\u{feff}{}", sshd.file(&format!("{}.pub", HOST_KEYS[1])))];
     let rule = json!({ "port": sshd.port(), "user": sshd.user, "host_keys": host_keys, "commands": commands });
     let run = |id: &str, args: Value| json!({ "host": "127.0.0.1", "port": sshd.port(), "user": sshd.user, "command_id": id, "args": args });
     let say = |text: &str| run("say", json!({ "text": text }));
