@@ -227,6 +227,7 @@ pub struct Resumed {
 
 /// The `data` of `GET sys/database-passwords`. It is empty unless the cluster was recovered, or restored and resumed.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PasswordCheck {
     /// The logins that failed.
     pub faults: Vec<PasswordFault>,
@@ -236,6 +237,7 @@ pub struct PasswordCheck {
 
 /// A failed login with a stored password.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PasswordFault {
     /// The path of a connection or static role, or a tenant.
     pub subject: String,

@@ -1,15 +1,5 @@
 //! Egress rules: where the server may send a secret. The server reads and writes these same types.
 //!
-//! `PATH` is a mount and a path; that of a folder ends with a slash.
-//!
-//! | request | body or query | response |
-//! |---|---|---|
-//! | `GET sys/egress/PATH` | | [`RuleStatus`] |
-//! | `PUT sys/egress/PATH`, `PUT secrets/ID/egress` | [`RuleChange`] | [`RuleStatus`] |
-//! | `DELETE sys/egress/PATH` | `cas` | [`RuleStatus`] |
-//! | `GET sys/egress-rules` | `prefix`, `after`, `limit` | [`RulePage`] |
-//! | `POST sys/egress-test/PATH` | [`TestRequest`] | [`TestResult`] |
-//!
 //! A rule is strict: a reader that does not know a member must not drop it, because it may be a restriction.
 
 mod connectors;
@@ -230,8 +220,32 @@ pub struct RuleStatus {
     pub warnings: Vec<String>,
 }
 
+/// The query of the removal of a path's rules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RemovalQuery {
+    /// Removes them only if they have this `version`.
+    pub cas: Option<u64>,
+}
+
+/// The query of a list of rules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RuleQuery {
+    /// Only the rules of paths that begin with this text.
+    pub prefix: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most lists on a page.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
+    pub limit: Option<usize>,
+}
+
 /// A page of the rule lists that the caller may read.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressRulePage))]
 pub struct RulePage {
     /// The lists, in no particular order.
     pub lists: Vec<RuleList>,
@@ -243,6 +257,7 @@ pub struct RulePage {
 #[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressTest))]
 pub struct TestRequest {
     /// The destination: `https`, `http`, `postgres`, `mysql`, `ldaps`, `ldap` or `ssh`.
     pub url: String,
@@ -261,6 +276,7 @@ pub struct TestRequest {
 
 /// Whether the rules and the server's address filter allow a call. The caller's right to use the secret is not tested.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressTestResult))]
 pub struct TestResult {
     /// Whether they do.
     pub allowed: bool,

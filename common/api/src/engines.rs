@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The path of [`Engines`].
-pub const PATH: &str = "sys/engines";
-
-/// The `data` of `GET sys/engines`.
+/// The engines of this release, and the places that rules do not reach.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Engines {
     /// The secrets engines that can be mounted, by kind. A KV engine has no resources.
     pub secrets: BTreeMap<String, Option<Resources>>,
@@ -34,8 +32,28 @@ pub struct Engines {
     pub pki_url: Option<String>,
 }
 
-/// The `data` of `GET sys/services`.
+/// The revocation of an SSH certificate.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct SshRevocation {
+    /// Its serial number, in hexadecimal or decimal.
+    pub serial_number: String,
+}
+
+/// An SSH certificate that was revoked.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RevokedSshCertificate {
+    /// Its serial number, in hexadecimal.
+    pub serial_number: String,
+    /// Always `revoked`.
+    pub state: String,
+}
+
+/// The results of probing the outside services.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Services {
     /// The paths of the configurations whose outside service passed its probe.
     pub working: Vec<String>,
@@ -51,6 +69,7 @@ pub struct Services {
 /// The resources of an engine, such as roles or keys.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EngineResources))]
 pub struct Resources {
     /// The scheme of their URIs, unless the mount has its own.
     pub scheme: String,
@@ -65,6 +84,7 @@ pub struct Resources {
 /// A route that performs an action on a resource.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EngineRoute))]
 pub struct Route {
     /// The action, as rules name it.
     pub action: String,
@@ -77,6 +97,7 @@ pub struct Route {
 /// A login of an auth method.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EngineLogin))]
 pub struct Login {
     /// The pattern of its path below the mount.
     pub path: String,
@@ -87,6 +108,7 @@ pub struct Login {
 /// A mount that has not opted in to all rules. The names are empty for a caller who may not list them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct UncoveredMount {
     /// Its tenant, unless that is the caller's.
     pub tenant: Option<String>,
@@ -97,6 +119,7 @@ pub struct UncoveredMount {
 /// A permit, or an exception from a denial, that names an entity by a kind that none of its logins has.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct UnmatchedPermit {
     /// The name of its document.
     pub document: String,

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_with::skip_serializing_none;
 
-pub use self::answer::{Answer, BatchAnswer, BodyEncoding, Captured, DryRun, Refusal, StepAnswer};
+pub use self::answer::{
+    Answer, BatchAnswer, BatchResult, BodyEncoding, CallResult, Captured, DryRun, Refusal, StepAnswer,
+};
 pub use self::call::{
     Body, Call, Connector, Header, HttpCall, LdapCall, LdapOperation, LdapScope, LdapSearch, SqlCall, SshCall,
 };
@@ -24,6 +26,15 @@ use crate::Hidden;
 pub const SLOTS_MAX: usize = 8;
 /// The most steps in one batch.
 pub const STEPS_MAX: usize = 20;
+
+/// The query of a call or a batch.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct CallQuery {
+    /// The same as the member `dry_run`.
+    pub dry_run: Option<bool>,
+}
 
 /// The body of `POST /v1/execute`, and one step of a batch.
 #[skip_serializing_none]

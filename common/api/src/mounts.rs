@@ -1,9 +1,10 @@
 //! Mounts of secrets engines and auth methods.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 
-use crate::{ParseError, parse};
+use crate::{Hidden, Nullable, ParseError, parse};
 
 /// The path below which a client looks up the mount of another path.
 pub const MOUNT_LOOKUP: &str = "sys/internal/ui/mounts/";
@@ -130,30 +131,72 @@ pub struct RemountInfo {
     pub status: String,
 }
 
-/// The `data` of `GET sys/mounts/<path>/store`: the external store behind a mount.
-#[derive(Debug, Default, Deserialize)]
+/// Settings of the external store behind a mount. A member that is left out keeps its value.
+#[skip_serializing_none]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct StoreChange {
+    /// The URL of a remote store, or several with commas between them.
+    pub address: Option<String>,
+    /// The path of the KV or database engine in a remote store.
+    pub mount: Option<String>,
+    /// The namespace in a remote store. An empty text or null removes it.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub namespace: Nullable<String>,
+    /// The CA certificates of a remote store, as PEM. An empty text or null removes them.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub ca_cert: Nullable<String>,
+    /// The mount of AppRole in a remote store; by default `approle`.
+    pub auth_mount: Option<String>,
+    /// The server's role id there.
+    pub role_id: Option<String>,
+    /// A secret id of that role.
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
+    pub secret_id: Option<Hidden>,
+    /// A token for a remote store, in place of an AppRole.
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
+    pub token: Option<Hidden>,
+    /// The path of a store of files, below the directory in the server's configuration.
+    pub path: Option<String>,
+    /// Whether writes change a YAML file, which only a development server allows.
+    pub writable: Option<bool>,
+}
+
+/// The external store behind a mount.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StoreInfo {
     /// The URL of a remote store.
     pub address: Option<String>,
     /// The path of a file store.
     pub path: Option<String>,
+    /// True if writes change the file.
+    pub writable: Option<bool>,
     /// The KV mount in the remote store.
     pub mount: Option<String>,
     /// The namespace in the remote store.
     pub namespace: Option<String>,
+    /// The CA certificates of the remote store, as PEM.
+    pub ca_cert: Option<String>,
     /// The version of that KV engine.
     pub version: Option<u64>,
     /// How the server logs in.
     pub auth: Option<StoreAuth>,
     /// Whether the store is reachable.
-    pub state: Option<StoreState>,
+    pub state: StoreState,
 }
 
 /// How the server logs in to an external store.
-#[derive(Debug, Default, Deserialize)]
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StoreAuth {
-    /// The auth method.
-    pub method: Option<String>,
+    /// One of `token`, `approle`.
+    pub method: String,
     /// The mount of the auth method.
     pub mount: Option<String>,
     /// The AppRole role ID.
@@ -161,7 +204,9 @@ pub struct StoreAuth {
 }
 
 /// The health of an external store.
-#[derive(Debug, Default, Deserialize)]
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StoreState {
     /// Whether the store responds.
     pub ready: bool,
@@ -171,6 +216,13 @@ pub struct StoreState {
     pub since: Option<String>,
     /// When the server's token for the store expires, in RFC 3339.
     pub session_ends: Option<String>,
+}
+
+impl StoreState {
+    /// The state of a store that does not respond.
+    pub fn failing(error: String) -> Self {
+        Self { error: Some(error), ..Self::default() }
+    }
 }
 
 fn zero_if_negative<'de, D: serde::Deserializer<'de>>(field: D) -> Result<u64, D::Error> {

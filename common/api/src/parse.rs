@@ -7,8 +7,10 @@ mod error;
 mod reader;
 
 use keyward_model::Secret;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize as _, Deserializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 pub use self::error::ParseError;
 use self::reader::Reader;
@@ -63,6 +65,17 @@ pub fn parse_coerced<T: DeserializeOwned>(
     coercion: Option<&'static Coercion>,
 ) -> Result<T, ParseError> {
     T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: coercion })
+}
+
+/// Reads one of two responses that their required fields tell apart. Serde's untagged enums would lose the text of numbers.
+pub(crate) fn one_of<'de, D: Deserializer<'de>, A: DeserializeOwned, B: DeserializeOwned, T>(
+    deserializer: D,
+    first: fn(A) -> T,
+    second: fn(B) -> T,
+) -> Result<T, D::Error> {
+    let text = Secret::new(String::from(Box::<str>::from(Box::<RawValue>::deserialize(deserializer)?)));
+    let read = parse_text(text.expose(), Null::Absent).map(first);
+    read.or_else(|_| parse_text(text.expose(), Null::Absent).map(second)).map_err(D::Error::custom)
 }
 
 /// Reads a response from its JSON body; `None` if that is not a `T`.

@@ -20,10 +20,6 @@ use serde_with::skip_serializing_none;
 pub use self::frame::{Frame, FrameError, HEAD_BYTES_MAX, PREFIX_BYTES, Parser, head_length};
 use crate::Hidden;
 
-/// The path of the relay, below `/v1/`.
-pub const STREAM_PATH: &str = "execute/stream";
-/// The path, below `/v1/`, that answers a [`DestinationsRequest`].
-pub const DESTINATIONS_PATH: &str = "execute/destinations";
 /// The media type of a sequence of frames.
 pub const MEDIA_TYPE: &str = "application/vnd.keyward.relay";
 /// The server sends a [`Frame::Ping`] after this much silence.

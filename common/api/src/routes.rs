@@ -43,8 +43,12 @@ macro_rules! subjects {
     };
 }
 
+pub mod engines;
+pub mod execute;
 pub mod grants;
 
 subjects! {
+    engines
+    execute
     grants
 }

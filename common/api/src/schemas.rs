@@ -12,9 +12,8 @@ use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, Ref, RefOr, Sche
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
 use crate::{
-    approvals, break_glass, bulk, bulk_operations, egress, events, execute, explanations, grant_requests, grants,
-    leases, policies, policy_steps, policy_versions, relay, replay, rotations, schedules, sdk, secret_changes, secrets,
-    variables,
+    approvals, break_glass, bulk, bulk_operations, events, execute, explanations, grant_requests, grants, leases,
+    policies, policy_steps, policy_versions, replay, rotations, schedules, sdk, secret_changes, secrets, variables,
 };
 
 /// The types of their fields are included.
@@ -37,19 +36,6 @@ use crate::{
     bulk_operations::BulkRollback,
     bulk_operations::BulkSet,
     bulk_operations::BulkUndelete,
-    egress::RuleChange,
-    egress::RuleStatus,
-    execute::Batch,
-    execute::BodyEncoding,
-    execute::Capture,
-    execute::Captured,
-    execute::DryRun,
-    execute::HttpCall,
-    execute::LdapCall,
-    execute::ResponseOptions,
-    execute::Slot,
-    execute::SqlCall,
-    execute::SshCall,
     grant_requests::GrantItem,
     grants::RevokeGrantsRequest,
     grants::Revoked,
@@ -63,10 +49,6 @@ use crate::{
     policy_steps::PolicyRollbackRequest,
     policy_steps::ReplayRequest,
     policy_steps::SubmissionRequest,
-    relay::Destinations,
-    relay::DestinationsRequest,
-    relay::RequestHead,
-    relay::Slot,
     replay::Replay,
     rotations::Canary,
     rotations::Generator,
@@ -100,7 +82,6 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<bulk::BulkResponse>,
     response::<bulk::OperationResult>,
     response::<events::EventDetails>,
-    response::<execute::Answer>,
     response::<explanations::AclExplanation>,
     response::<explanations::AclMatch>,
     response::<explanations::DeterminingRule>,
@@ -143,7 +124,6 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<policy_versions::PolicyVersion>,
     response::<policy_versions::PolicyVersionDetail>,
     response::<policy_versions::PolicyVersionPage>,
-    response::<relay::ResponseHead>,
     response::<schedules::OverduePage>,
     response::<schedules::Schedule>,
     response::<schedules::ScheduleStatus>,
@@ -199,6 +179,7 @@ macro_rules! text_schema {
     };
 }
 
+text_schema!(HttpScheme, "The scheme of a URL.", "enum": ["http", "https"]);
 text_schema!(Purpose, "The purpose, for rules and the audit log.", "pattern": "^[a-z][a-z0-9-]{1,63}$");
 text_schema!(
     GrantAction,
@@ -230,7 +211,6 @@ macro_rules! described_as {
 described_as!(BulkOperation);
 described_as!(Classification);
 described_as!(Decision);
-described_as!(HttpScheme);
 described_as!(PolicyLanguage);
 described_as!(PolicyTest);
 described_as!(RuleAction);

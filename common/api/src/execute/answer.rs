@@ -2,15 +2,49 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
 use super::ResponseMode;
+use crate::parse::one_of;
+
+/// The response to a call.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub enum CallResult {
+    /// The call was made.
+    Made(Box<Answer>),
+    /// The request had `dry_run`.
+    DryRun(DryRun),
+}
+
+impl<'de> Deserialize<'de> for CallResult {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        one_of(deserializer, Self::Made, Self::DryRun)
+    }
+}
+
+/// The response to a batch.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ExecuteBatchResult))]
+pub enum BatchResult {
+    /// The steps were tried.
+    Made(BatchAnswer),
+    /// The request had `dry_run`.
+    DryRun(DryRun),
+}
+
+impl<'de> Deserialize<'de> for BatchResult {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        one_of(deserializer, Self::Made, Self::DryRun)
+    }
+}
 
 /// The result of a call that was made. An error status of the target is such a result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ExecuteAnswer))]
 pub struct Answer {
     /// The ID in the audit log, `ex_…`.
@@ -18,25 +52,34 @@ pub struct Answer {
     /// The HTTP status, the LDAP result code or the exit status of the SSH command; 0 for a statement that succeeded.
     pub status: u32,
     /// The headers that the caller asked for, by lower-case name.
+    #[serde(default)]
     pub headers: BTreeMap<String, Vec<String>>,
     /// The body, as `body_encoding` says. For the other connectors it is a JSON object.
+    #[serde(default)]
     pub body: Value,
     /// The form of `body`.
+    #[serde(default)]
     pub body_encoding: BodyEncoding,
     /// Whether the body was longer than the limit.
+    #[serde(default)]
     pub truncated: bool,
     /// The mode that was applied: the strictest of the request, the rules and the obligations.
+    #[serde(default)]
     pub response_mode: ResponseMode,
     /// How often each slot's value was removed from the response.
+    #[serde(default)]
     pub redactions: BTreeMap<String, u64>,
     /// The optional slots that had no value.
+    #[serde(default)]
     pub slots_unset: Vec<String>,
     /// The version that `capture` stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub captured: Option<Captured>,
     /// The duration of the call in milliseconds.
+    #[serde(default)]
     pub duration_ms: u64,
     /// The decisions that permitted the call.
+    #[serde(default)]
     pub decision_ids: Vec<String>,
 }
 
@@ -107,8 +150,8 @@ pub enum StepAnswer {
     Skipped(bool),
 }
 
-/// The response to a batch. The server writes it step by step, to limit its size.
-#[derive(Debug, Deserialize)]
+/// The results of the steps. The server writes them one by one, to limit their size.
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BatchAnswer {
     /// One for each step, in order.

@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 
+pub(super) use keyward_api::migration::MigrationState as State;
+use keyward_api::migration::Note;
 use keyward_core::error::Refusal;
 use keyward_core::rows::{Records, decode, works};
 use keyward_core::runtime::due::{Due, TenantRows};
@@ -13,7 +15,6 @@ use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::settings;
 
@@ -79,57 +80,6 @@ pub(super) struct PreviousMount {
     pub until: Timestamp,
 }
 
-/// A note on one secret, for the operator.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Note {
-    /// Its path below the mount.
-    pub path: String,
-    /// The message.
-    pub what: String,
-}
-
-/// The current or last completed step of a migration.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum State {
-    /// Not started.
-    #[default]
-    None,
-    /// Secrets are being copied.
-    Copying,
-    /// All secrets were copied, as of that pass.
-    Copied,
-    /// Values are being compared.
-    Verifying,
-    /// All values were compared.
-    Verified,
-    /// Recent changes are being copied, after which the mount is served locally.
-    Switching,
-    /// The mount is served locally.
-    Switched,
-    /// Local changes are being written to the store, after which the store serves the mount.
-    Returning,
-    /// The copied secrets are being removed.
-    Cancelling,
-    /// The data needed to switch back is being removed.
-    Finishing,
-}
-
-impl State {
-    /// Whether this state has work in progress.
-    pub(super) const fn is_in_progress(self) -> bool {
-        match self {
-            Self::Copying
-            | Self::Verifying
-            | Self::Switching
-            | Self::Returning
-            | Self::Cancelling
-            | Self::Finishing => true,
-            Self::None | Self::Copied | Self::Verified | Self::Switched => false,
-        }
-    }
-}
-
 impl Migration {
     /// Begins a pass through all secrets.
     pub(super) fn begin(&mut self, state: State, now: Timestamp) {
@@ -154,23 +104,6 @@ impl Migration {
             self.notes.insert(0, note);
             self.notes.truncate(NOTES_MAX);
         }
-    }
-
-    /// Returns the status for API responses.
-    pub(super) fn to_json(&self) -> Value {
-        let seen = &self.seen;
-        json!({
-            "state": self.state,
-            "began": (self.began != Timestamp::default()).then(|| self.began.rfc3339()),
-            "secrets": seen.secrets,
-            "versions": seen.versions,
-            "copied": seen.copied,
-            "bytes": seen.bytes,
-            "removed": seen.removed,
-            "notes": self.notes,
-            "notes_in_all": self.noted,
-            "trouble": self.trouble,
-        })
     }
 
     /// Writes the row.
