@@ -1,10 +1,7 @@
-//! Backups and restores.
-
-use std::collections::BTreeMap;
+//! The status of backups and rehearsals.
 
 use serde::{Deserialize, Serialize};
-
-use crate::Hidden;
+use serde_with::skip_serializing_none;
 
 /// The media type of a backup.
 pub const MEDIA_TYPE: &str = "application/gzip";
@@ -15,12 +12,24 @@ pub const KEY_HEADER: &str = "keyward-backup-key";
 /// Changes are stored within seconds, so this delay is not caused by an election or one slow request.
 const UNSAVED_OLD_S: u64 = 60;
 
-/// The `data` of `GET sys/backups/status`.
-#[derive(Debug, Default, Deserialize)]
+/// The options of a request for the status.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BackupStatusQuery {
+    /// First waits up to 20 seconds for a new verification.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
+}
+
+/// The schedule, the last backup and the last rehearsal.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BackupStatus {
     /// The schedule, if one is configured.
     pub schedule: Option<Schedule>,
-    /// Whether a scheduled backup is overdue.
+    /// Whether the schedule has made no backup for two intervals.
     pub overdue: bool,
     /// The last successful backup.
     pub last_backup: Option<LastBackup>,
@@ -38,10 +47,16 @@ pub struct BackupStatus {
     pub reset: Option<String>,
     /// The id of another live cluster with the same origin, and the evidence.
     pub second_cluster: Option<String>,
+    /// The reason why the list of destroyed versions is not up to date.
+    pub destructions_error: Option<String>,
+    /// The server's time.
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub now: String,
 }
 
 /// The result of reading the destination as a restore does.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupVerdict))]
 pub struct Verdict {
     /// The result.
     pub state: VerdictState,
@@ -57,6 +72,7 @@ pub struct Verdict {
 
 /// Whether a restore would work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupVerdictState))]
 #[serde(rename_all = "snake_case")]
 pub enum VerdictState {
     /// It would bring back all that the leader has stored.
@@ -75,6 +91,7 @@ pub enum VerdictState {
 
 /// The state of the continuous backup.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ContinuousBackupStatus))]
 pub struct ChangesStatus {
     /// The loss of all nodes would now cost the writes of up to this many seconds; 0 if all are stored.
     pub unsaved_s: u64,
@@ -89,140 +106,113 @@ impl ChangesStatus {
     }
 }
 
-/// The blocks and revocations that came after a restored state.
+/// The backup schedule, as the leader has it.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RevocationReport {
-    /// The time of the last known state. Without one, nothing is known.
-    pub compared_until: Option<String>,
-    /// Whether they are applied again.
-    pub applied: bool,
-    /// Their number by kind.
-    pub counts: BTreeMap<String, u64>,
-    /// The first of each kind in the tenant `default`, if the caller gave a key or has a root token.
-    pub names: Vec<String>,
-    /// The number of accounts and rights that go back to their earlier state, even if the rest is applied.
-    pub reverted_count: usize,
-    /// Their descriptions, for the same callers as `names`.
-    pub reverted: Vec<String>,
-    /// The number of transit keys that lose versions.
-    pub lost_keys_count: usize,
-    /// These keys and versions, for the same callers as `names`.
-    pub lost_keys: Vec<String>,
-    /// The number of rows that were added, changed or removed since, by kind.
-    pub differences: BTreeMap<String, u64>,
-    /// The places whose revocations could not be compared.
-    pub unknown: Vec<String>,
-}
-
-/// The backup schedule.
-#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupSchedule))]
 pub struct Schedule {
     /// The directory or S3 URL.
-    pub destination: Option<String>,
+    pub destination: String,
+    /// The seconds between backups.
+    pub interval_s: u64,
+    /// The number of newest backups that retention keeps; 0 for all.
+    pub keep: usize,
+    /// The number of earlier days of which it keeps one backup each.
+    pub keep_daily: usize,
     /// The time of the next backup.
-    pub next: Option<String>,
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub next: String,
 }
 
-/// A successful backup.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+/// A successful backup. A manual one counts once it is sent, whether or not the client kept it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LastBackup {
+    /// Its start.
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub time: String,
     /// Its age in seconds.
-    pub age_s: Option<u64>,
+    pub age_s: u64,
     /// Its size.
-    pub bytes: Option<u64>,
+    pub bytes: u64,
+    /// Its duration.
+    pub seconds: f64,
     /// Whether the schedule triggered it.
     pub scheduled: bool,
+    /// The path or URL of a scheduled backup.
+    pub location: Option<String>,
     /// Whether all keys that open it have been replaced.
     pub needs_old_keys: bool,
     /// The names of the keys that open it; empty if they are unknown.
     pub opened_by: Vec<String>,
 }
 
-/// A failed scheduled backup.
-#[derive(Debug, Default, Deserialize)]
+/// The failed attempts since the last scheduled backup.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupFailure))]
 pub struct Failure {
-    /// Seconds since the failure.
-    pub age_s: Option<u64>,
-    /// The error message.
-    pub error: Option<String>,
+    /// The end of the last one.
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub time: String,
+    /// Seconds since then.
+    pub age_s: u64,
+    /// Their number.
+    pub attempts: u64,
+    /// The error of the last one.
+    pub error: String,
 }
 
 /// The result of a restore rehearsal.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Rehearsal {
-    /// Seconds since the rehearsal.
-    pub age_s: Option<u64>,
+    /// The time of its report.
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub time: String,
+    /// Seconds since then.
+    pub age_s: u64,
     /// Whether it succeeded.
     pub ok: bool,
+    /// The path or URL of the backup.
+    pub location: String,
     /// Whether the root key was rotated since.
-    #[serde(default)]
     pub used_old_keys: bool,
     /// The name of the key that it used, if that was recorded.
     pub opened_by: Option<String>,
+    /// Whether it used a node's own key file, which is lost with the node.
+    pub own_key: bool,
     /// Whether that key may fail to open the newest backup or the next one.
-    #[serde(default)]
     pub key_in_doubt: bool,
     /// The number of restored entries.
-    pub entries: Option<u64>,
+    pub entries: u64,
     /// Its duration.
-    pub seconds: Option<f64>,
+    pub seconds: f64,
     /// The error message.
     pub error: Option<String>,
 }
 
-/// The response to `POST sys/restore/check`.
-#[derive(Debug, Default, Deserialize)]
-pub struct RestoreCheck {
-    /// Whether the node's own key file decrypts the backup.
-    pub key_file_opens: bool,
-    /// The key service of the node that decrypts the backup.
-    pub key_service: Option<String>,
-    /// The reasons why no key service of the backup does.
-    pub key_service_error: Option<String>,
-}
-
-/// The response to a full restore.
-#[derive(Debug, Default, Deserialize)]
-pub struct Restored {
-    /// The UUID of the new cluster.
-    pub cluster_id: Option<String>,
-    /// Whether the node is sealed.
-    pub sealed: bool,
-    /// A new root token, if all tokens were revoked.
-    pub root_token: Option<Hidden>,
-    /// The path of the node's key file, if it differs from that of the backup.
-    pub new_key_file: Option<String>,
-}
-
-/// The `data` of `POST sys/restore/secrets`.
-#[derive(Debug, Default, Deserialize)]
-pub struct RestoredSecrets {
-    /// The result for each secret.
-    pub secrets: Vec<RestoredSecret>,
-    /// The number of secrets by result.
-    pub counts: BTreeMap<String, u64>,
-}
-
-/// The result of restoring one secret.
-#[derive(Debug, Default, Deserialize)]
-pub struct RestoredSecret {
-    /// The path of the secret.
-    pub path: Option<String>,
-    /// `restored`, `unchanged`, `skipped`, `denied` or `failed`.
-    pub result: Option<String>,
-    /// The version that was written.
-    pub version: Option<u64>,
-    /// Why it was not restored, or why another version than the current one was taken.
-    pub reason: Option<String>,
-}
-
-/// The `data` of `POST sys/resume`.
-#[derive(Debug, Default, Deserialize)]
-pub struct Resumed {
-    /// Whether the cluster was paused.
-    pub was_paused: bool,
+/// A rehearsal, as the client that made it reports it. Each text is one line of at most 1024 characters.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RehearsalReport {
+    /// The UUID of the cluster that made the backup, which must be this one.
+    pub cluster_id: String,
+    /// The path or URL of the backup.
+    pub location: String,
+    /// The number of restored entries.
+    pub entries: u64,
+    /// Its duration.
+    pub duration_ms: u64,
+    /// Identifies the seal record that the key opened.
+    pub seal: Option<String>,
+    /// The path of the key file that it used.
+    pub key_file: Option<String>,
+    /// Whether that is a node's own key file.
+    #[serde(default)]
+    pub own_key: bool,
+    /// The error, if it failed.
+    pub error: Option<String>,
 }
 
 /// The `data` of `GET sys/database-passwords`. It is empty unless the cluster was recovered, or restored and resumed.

@@ -43,11 +43,15 @@ macro_rules! subjects {
     };
 }
 
+pub mod backups;
+pub mod cluster;
 pub mod engines;
 pub mod execute;
 pub mod grants;
 
 subjects! {
+    backups
+    cluster
     engines
     execute
     grants

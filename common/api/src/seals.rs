@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::Hidden;
+use crate::{Hidden, Nullable};
 
 /// The body of `PUT sys/init`.
 #[skip_serializing_none]
@@ -37,58 +37,66 @@ pub struct InitKeys {
     pub root_token: Option<Hidden>,
 }
 
-/// The `data` of `GET sys/seals`.
-#[derive(Debug, Default, Deserialize)]
+/// The seals of an installation. Any one of them unseals it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Seals {
     /// The configured seals.
     pub seals: Vec<SealInfo>,
-    /// The own seals of read replicas, each with the probe of its replica. The name is absent if that does not answer.
-    #[serde(default)]
+    /// The own seals of read replicas, each with the probe of its replica. The name is unknown if that does not answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replica_seals: Vec<SealInfo>,
     /// The nodes that have not enrolled a new key file yet.
-    #[serde(default)]
     pub pending_key_files: Vec<String>,
     /// The name of the responding node, if its key file holds a wrong key.
     pub wrong_key_file: Option<String>,
 }
 
-/// One seal.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+/// One seal. That of a read replica has only `name`, `key` and `probes`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SealInfo {
     /// The name, such as `keyfile` or `shamir`.
     pub name: Option<String>,
     /// The number of shares.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub shares: Option<u64>,
     /// The number of shares needed to unseal.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub threshold: Option<u64>,
     /// Whether it is removed once every node has its key file.
-    pub retiring: bool,
-    /// For a key service: the id and version of the key that encrypted its record.
-    pub key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retiring: Option<bool>,
+    /// For a key service: the id and version of the key that encrypted its record; null if its replica does not answer.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub key: Nullable<String>,
     /// For a key service: the last probe of each member.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<Probe>,
     /// The keys that the seal had before, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_keys: Vec<EarlierKey>,
 }
 
 /// A key of a key service that only backups still need.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EarlierSealKey))]
 pub struct EarlierKey {
     /// Its id and version.
     pub key: String,
     /// The time at which it was replaced.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub until: String,
 }
 
 /// The last call in which one member had a key service decrypt its record.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SealProbe))]
 pub struct Probe {
     /// The name of the member.
     pub node: Option<String>,
-    /// The time of the call. Absent if there was none yet, or the member does not answer.
+    /// The time of the call, unless there was none yet, or the member does not answer.
     pub time: Option<String>,
     /// The credentials that it used.
     pub identity: Option<String>,
@@ -99,11 +107,13 @@ pub struct Probe {
 }
 
 /// The reasons why a key service that works now may stop unsealing.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SealProbeWarnings))]
 pub struct ProbeWarnings {
     /// Describes the end of credentials that renewal does not keep valid.
     pub expiry: Option<String>,
     /// Describes the near end of the newest key.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub key_expiry: Option<String>,
     /// The key or version that a rekey would use, if the seal has another.
     pub newer_key: Option<String>,
@@ -111,8 +121,9 @@ pub struct ProbeWarnings {
     pub failure: Option<String>,
 }
 
-/// The response of the endpoints below `sys/rekey/`.
-#[derive(Debug, Default, Deserialize)]
+/// The response of the endpoints below `sys/rekey/`. The server takes only Keyward's members from it.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RekeyStatus {
     /// Whether a rekey is in progress.
@@ -130,10 +141,13 @@ pub struct RekeyStatus {
     /// The number of current keys needed; absent during verification.
     pub required: Option<u64>,
     /// Whether this phase is complete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub complete: bool,
     /// The new shares in base64.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys_base64: Vec<Hidden>,
     /// Whether the new shares must be entered before they take effect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verification_required: bool,
     /// The nonce of the verification.
     pub verification_nonce: Option<String>,
@@ -145,44 +159,9 @@ pub struct RekeyStatus {
     pub keyward_seal: Option<String>,
 }
 
-/// The `data` of the endpoints below `sys/root-rotation/`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct RootRotation {
-    /// Whether a rotation is in progress.
-    pub started: bool,
-    /// The nonce for the awaited keys.
-    pub nonce: Option<String>,
-    /// The description of the rotation, for the key holders.
-    pub change: Option<String>,
-    /// Whether the awaited keys are new shares.
-    pub verifying: bool,
-    /// The kind of key that is awaited.
-    pub key: Option<String>,
-    /// The number of these keys entered so far.
-    pub progress: Option<u64>,
-    /// The number of these keys needed.
-    pub required: Option<u64>,
-    /// The new unseal shares in base64.
-    pub keys_base64: Vec<Hidden>,
-    /// The new recovery shares in base64.
-    pub recovery_keys_base64: Vec<Hidden>,
-    /// Whether this request changed the root key.
-    pub complete: bool,
-    /// Whether it replaced key files.
-    pub new_key_files: bool,
-    /// The members that it left out.
-    pub skipped: Vec<String>,
-    /// The members that did not confirm the change.
-    pub unconfirmed: Vec<String>,
-    /// When the root key last changed.
-    pub last_rotation: Option<String>,
-    /// The phase of the node CA; `settled` once the old one has ended.
-    pub authority_rotation: Option<String>,
-}
-
-/// The response of the endpoints below `sys/generate-root/`.
-#[derive(Debug, Default, Deserialize)]
+/// The response of the endpoints below `sys/generate-root/`. The server takes only Keyward's members from it.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RootGeneration {
     /// Whether an attempt is in progress.
     pub started: Option<bool>,
@@ -207,7 +186,8 @@ pub struct RootGeneration {
 }
 
 /// The `data` of `GET sys/key-status`.
-#[derive(Debug, Default, Deserialize)]
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct KeyStatus {
     /// The term of the active encryption key.
     pub term: Option<u64>,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The response to `GET sys/init`.
 #[derive(Debug, Default, Deserialize)]
@@ -11,8 +12,9 @@ pub struct InitStatus {
     pub initialized: Option<bool>,
 }
 
-/// The response to `GET sys/seal-status`.
-#[derive(Clone, Debug, Default, Deserialize)]
+/// The response to `GET sys/seal-status`, and to `PUT sys/unseal`.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SealStatus {
     /// Whether the server is sealed.
@@ -20,6 +22,7 @@ pub struct SealStatus {
     /// Whether the server is paused until `operator resume`. Only Keyward sets it.
     pub paused: Option<bool>,
     /// Whether the cluster was restored and then resumed. Only Keyward sets it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resumed: bool,
     /// The UUID of the cluster.
     pub cluster_id: Option<String>,
@@ -40,6 +43,16 @@ pub struct SealStatus {
     pub nonce: Option<String>,
     /// The Vault version that the server reports.
     pub version: Option<String>,
+    /// The date of the build.
+    pub build_date: Option<String>,
+    /// The date of its source.
+    pub commit_date: Option<String>,
+    /// Whether a seal is being migrated in Vault's manner.
+    pub migration: Option<bool>,
+    /// Whether people hold recovery shares in place of unseal shares.
+    pub recovery_seal: Option<bool>,
+    /// The kind of those shares.
+    pub recovery_seal_type: Option<String>,
     /// The storage backend.
     pub storage_type: Option<String>,
     /// The name of the cluster.
@@ -47,17 +60,23 @@ pub struct SealStatus {
     /// The time of the backup that the cluster was restored from.
     pub restored_as_of: Option<String>,
     /// The UUIDs of the clusters from which this one was recovered or restored, latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keyward_predecessors: Vec<String>,
     /// The Keyward release.
     pub keyward_version: Option<String>,
     /// The names of all seals.
     pub keyward_seals: Vec<String>,
     /// The names of the [conditions](crate::health::Condition) of an unsealed node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keyward_conditions: Vec<String>,
     /// When the node was sealed.
     pub keyward_sealed_since: Option<String>,
     /// Whether the node is empty, and its backup destination is not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keyward_has_backups: bool,
+    /// Whether the node has joined a cluster, and is about to restart as its member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keyward_restarting: bool,
     /// The reason why the node is waiting.
     pub keyward_waiting: Option<String>,
     /// Set on a read replica: its region, or empty if it has no named one.
@@ -87,12 +106,23 @@ pub struct Health {
 }
 
 /// The data formats in a [`SealStatus`].
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeFormats {
     /// The format in use.
     pub in_use: Option<u64>,
     /// The newest format that the node supports.
     pub known: Option<u64>,
+}
+
+/// The response to `POST sys/storage/raft/join`.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RaftJoin {
+    /// Whether the node has found its cluster.
+    pub joined: bool,
+    /// Whether it is about to restart as a member.
+    pub keyward_restarting: Option<bool>,
 }
 
 /// The response to `GET sys/leader`.

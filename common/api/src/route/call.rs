@@ -83,6 +83,14 @@ impl<Out, const N: usize> Route<Opaque, Out, N> {
     }
 }
 
+impl<Query: Serialize, Out> Route<WithQuery<Query, Opaque>, Out> {
+    /// A request with this query, whose body the caller adds.
+    pub fn upload_with(&self, query: &Query) -> Call<Out> {
+        let request = EncodedRequest::new(self.declaration, &[], to_json(query), Value::Null);
+        Call { request, response: PhantomData }
+    }
+}
+
 impl<Out: DeserializeOwned> Call<Out> {
     /// Reads the body of a success, which is null if there was none.
     ///

@@ -1,6 +1,6 @@
 //! Serves one of Keyward's own routes by its declaration in [`keyward_api::routes`].
 
-use keyward_api::route::{Declaration, Method, Route, WithQuery};
+use keyward_api::route::{Declaration, Method, Opaque, Route, WithQuery};
 use keyward_api::{Coercion, Null, ParseError};
 use keyward_model::{Secret, SecretBytes};
 use keyward_policy::Operation;
@@ -52,6 +52,17 @@ impl Context<'_> {
     /// The input is not the route's message.
     pub fn input<In: DeserializeOwned, Out, const N: usize>(&self, route: &Route<In, Out, N>) -> Result<In, Refusal> {
         read_input(self.request, self.params, route)
+    }
+
+    /// Like [`Self::input`], for a route among Vault's paths whose body is an upload.
+    ///
+    /// # Errors
+    /// As [`Self::input`].
+    pub fn query_of_upload<Query: DeserializeOwned, Out>(
+        &self,
+        route: &Route<WithQuery<Query, Opaque>, Out>,
+    ) -> Result<Query, Refusal> {
+        read_message(self.request, self.params, &route.declaration)
     }
 
     /// Like [`Self::input`], for a route with both a query and a body.
