@@ -1,5 +1,6 @@
 //! Audit devices, checkpoints and references.
 
+pub mod chain;
 pub mod search;
 pub mod summary;
 pub mod text;
@@ -25,8 +26,9 @@ pub struct Device {
     pub options: Map<String, Value>,
 }
 
-/// The `data` of `GET sys/audit-sinks`: the sinks of the node that answers.
+/// The sinks of the node that answers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditSinks))]
 pub struct SinksStatus {
     /// The reason why the node refuses requests, if it does.
     pub stopped: Option<StopReason>,
@@ -43,6 +45,7 @@ pub struct SinksStatus {
 /// The reason why a node refuses requests although it can write its audit files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditStopReason))]
 pub enum StopReason {
     /// `audit.buffer_max` is reached.
     BufferFull,
@@ -52,6 +55,7 @@ pub enum StopReason {
 
 /// One sink of a node. Counts are since the node started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditSink))]
 pub struct SinkStatus {
     /// `stream`, `kafka` or `http`.
     pub name: String,
@@ -79,34 +83,74 @@ pub struct SinkStatus {
     pub skipped: u64,
 }
 
-/// The `data` of `GET sys/audit-key`.
-#[derive(Debug, Default, Deserialize)]
+/// The inputs for verifying the audit log of the node that answers.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AuditKey {
+    /// The stream that the node writes.
+    pub stream: String,
+    /// The public key of its checkpoints, in hex.
+    pub key: String,
+    /// Always `ed25519`.
+    pub algorithm: String,
     /// The directory with the node's audit files.
-    pub folder: Option<String>,
+    pub folder: String,
+    /// The number of members, each of which has its own files.
+    pub members: usize,
 }
 
-/// The `data` of `GET sys/audit-heads`.
-#[derive(Debug, Default, Deserialize)]
+/// The heads that the cluster stores.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditHeads))]
 pub struct Heads {
     /// The latest checkpoint of each stream.
     pub heads: Vec<StreamHead>,
 }
 
 /// The latest checkpoint of an audit stream.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditStreamHead))]
 pub struct StreamHead {
     /// The ID of the stream: the node's ID, a hyphen and a number.
-    pub stream: Option<String>,
-    /// The name of the node.
+    pub stream: String,
+    /// The name of the node; null for a former member.
     pub name: Option<String>,
+    /// The number of the last record at the time of signing.
+    pub seq: u64,
+    /// The hash of that record, in hex.
+    pub hash: String,
+    /// The public key that signed the checkpoint, in hex.
+    pub key: String,
+    /// When the cluster stored it.
+    pub taken: String,
     /// The checkpoint, exactly as the node signed it.
-    pub checkpoint: Option<String>,
+    pub checkpoint: String,
 }
 
-/// The body of `POST audit/resolve`.
+/// A request for the newest records.
 #[skip_serializing_none]
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RecordsQuery {
+    /// The number of records: 1 to 1000; by default 100.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000))]
+    pub limit: Option<u16>,
+}
+
+/// Audit records.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct Records {
+    /// The records, the newest first.
+    #[cfg_attr(test, schema(value_type = Vec<Object>))]
+    pub records: Vec<Value>,
+}
+
+/// The names to translate; at least one, and at most 256 references and hashes.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ResolveRequest {
     /// A secret, by its URI or path.
@@ -138,30 +182,27 @@ impl ResolveRequest {
     }
 }
 
-/// The `data` of `POST audit/resolve`.
+/// The translations. Objects that no longer exist are left out.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Resolved {
     /// The references of `uri`, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refs: Vec<String>,
     /// The hash of `accessor`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// The URIs by reference.
-    #[cfg_attr(test, schema(value_type = BTreeMap<String, String>))]
-    pub uris: BTreeMap<String, Option<String>>,
+    pub uris: Option<BTreeMap<String, String>>,
     /// The external stores that were not fully examined, and so may have references that `uris` lacks.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
     /// The live tokens by hash.
-    #[cfg_attr(test, schema(value_type = BTreeMap<String, ResolvedToken>))]
-    pub tokens: BTreeMap<String, Option<ResolvedToken>>,
+    pub tokens: Option<BTreeMap<String, ResolvedToken>>,
 }
 
-/// A token that an audit record refers to.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+/// A live token.
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ResolvedToken {
     /// The accessor.
@@ -170,11 +211,38 @@ pub struct ResolvedToken {
     pub display_name: String,
 }
 
-/// The most `records` in one request to `sys/audit-proofs`. They must fit into a call to another member.
+/// The most `records` in a [`ProofRequest`]. They must fit into a call to another member.
 pub const PROOF_RECORDS_MAX: usize = 100;
 
-/// The `data` of `POST sys/audit-proofs` and `POST sys/audit-checkpoints`.
+/// The records to prove.
+#[skip_serializing_none]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditProofRequest))]
+pub struct ProofRequest {
+    /// Their ids (`ae_…`).
+    #[serde(default)]
+    #[cfg_attr(test, schema(required, min_items = 1, max_items = 100))]
+    pub records: Vec<String>,
+    /// Looks only in this stream.
+    pub stream: Option<String>,
+}
+
+/// The checkpoints to sign; by default those of all streams.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditCheckpointRequest))]
+pub struct CheckpointRequest {
+    /// An earlier checkpoint or proof. The response then proves that today's checkpoint extends it.
+    pub extends: Option<String>,
+    /// Only this stream.
+    pub stream: Option<String>,
+}
+
+/// Proofs of records, or checkpoints.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AuditProofs))]
 pub struct Proofs {
     /// A `tlog-proof` for each record that was found, by its id.
     pub proofs: BTreeMap<String, String>,

@@ -5,8 +5,6 @@ use serde_with::skip_serializing_none;
 
 use crate::verdict::Gap;
 
-/// The route whose data is [`DueCredentials`].
-pub const PATH: &str = "sys/deadlines";
 /// A credential that lasts no longer than this is meant to end, and is no deadline.
 pub const SHORT_LIFE_S: i64 = DAY_S;
 /// How long before its end a credential is due, at most.
@@ -14,9 +12,20 @@ pub const CREDENTIAL_WARNING_S: i64 = 14 * DAY_S;
 
 const DAY_S: i64 = 86_400;
 
+/// A request for the deadlines.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct DeadlinesQuery {
+    /// A large installation may reuse a recent search that found nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub quick: bool,
+}
+
 /// The credentials and entries on which programs depend, and that end soon or have ended.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DueCredentials {
     /// The earliest first.
     pub due: Vec<DueCredential>,
@@ -26,7 +35,6 @@ pub struct DueCredentials {
     /// The time of the search, in Unix seconds. An item that ends no later has ended.
     pub now_s: Option<i64>,
     /// The rotations that have waited too long for the clients of an old value.
-    #[serde(default)]
     pub rotations: Vec<WaitingRotation>,
     /// The rotation schedules that have stopped. A `quick` request that reuses a search does not look for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -40,6 +48,7 @@ pub struct DueCredentials {
 
 /// A rotation that cannot retire its old value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct WaitingRotation {
     /// A sentence that names the secret and its holders.
     pub text: String,
@@ -47,8 +56,9 @@ pub struct WaitingRotation {
     pub fix: String,
 }
 
-/// One of [`DueCredentials`].
+/// A credential or entry that ends soon, or has ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DueCredential {
     /// Its description, such as `the secret id of billing`.
     pub subject: String,

@@ -17,6 +17,7 @@ pub mod backup;
 pub mod break_glass;
 pub mod bulk;
 pub mod bulk_operations;
+pub mod by_uri;
 pub mod cluster;
 pub mod conditions;
 pub mod connection;

@@ -31,7 +31,7 @@ pub(crate) struct Document {
 impl Document {
     pub(crate) fn begin_tag(&mut self, name: &'static str, description: &str) {
         self.tag = name;
-        if self.tags.iter().all(|tag| tag["name"] != name) {
+        if !name.is_empty() && self.tags.iter().all(|tag| tag["name"] != name) {
             self.tags.push(json!({ "name": name, "description": description }));
         }
     }

@@ -1,50 +1,20 @@
-//! Reports: `GET sys/reports/<name>`. The server writes these same types, in the `data` of Vault's envelope.
-//!
-//! | name | `by` | row |
-//! |---|---|---|
-//! | `reads` | `secret`, `principal` | [`SecretReads`], [`PrincipalReads`] |
-//! | `denied` | | [`Denials`] |
-//! | `unread` | | [`UnreadSecret`] |
-//! | `stale` | | [`SecretAge`] |
-//! | `unowned` | | [`UnownedSecret`] |
-//! | `rotations` | `owner`, `secret` | [`OwnerRotations`], [`SecretAge`] |
-//! | `exposure` | | [`Exposure`] |
-//! | `controls` | | [`Control`] |
-//! | `certificates` | | [`IssuedCertificate`] |
-//! | `access` | | [`MemberAccess`]; each page has its own summary |
-//! | `break-glass` | | [`ReportRow`](crate::break_glass::ReportRow) |
+//! The rows of reports, and their summary.
 //!
 //! Members are required, so that no other response reads as an empty report. Times are RFC 3339, in UTC.
+
+mod queries;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::queries::{
+    CertificatesQuery, DeniedQuery, ExposureQuery, PeriodQuery, ReadsQuery, RotationsQuery, UnownedQuery,
+};
 use crate::schedules::RotationStatus;
 
 /// The most rows in a page.
 pub const PAGE_ROWS_MAX: usize = 100_000;
-
-/// The parameters of a report.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Query<'a> {
-    /// The start of the period: a time, a date, or a duration before now.
-    pub since: Option<&'a str>,
-    /// A mount, a folder or a secret.
-    pub prefix: Option<&'a str>,
-    /// Only the secrets of this team.
-    pub owner: Option<&'a str>,
-    /// The grouping of `reads` and `rotations`.
-    pub by: Option<&'a str>,
-    /// The principal of `exposure`.
-    pub principal: Option<&'a str>,
-    /// Whether `denied` lists the refusals that shadow mode has recorded, instead of the real ones.
-    pub shadow: bool,
-    /// For `certificates`: only those that end within this duration and were not replaced.
-    pub expiring: Option<&'a str>,
-    /// For `certificates`: only those that [need attention](CertificateStatus::needs_attention).
-    pub due: bool,
-}
 
 /// A report, or one page of it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,8 +28,67 @@ pub struct Report<R> {
     pub next: Option<String>,
 }
 
+/// Each kind of row gives a schema of its own.
+#[cfg(test)]
+impl<R: utoipa::ToSchema> utoipa::PartialSchema for Report<R> {
+    fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
+        use crate::openapi::reference;
+
+        let rows = serde_json::json!({
+            "type": "array",
+            "description": "The rows, the most important first.",
+            "items": reference(&R::name()),
+        });
+        let next = serde_json::json!({ "type": ["string", "null"], "description": "The `after` of the next page." });
+        let page = serde_json::json!({
+            "type": "object",
+            "required": ["rows", "next"],
+            "properties": { "rows": rows, "next": next },
+        });
+        let parts = [reference("ReportSummary"), page];
+        serde_json::from_value(serde_json::json!({ "description": "One page of a report.", "allOf": parts })).unwrap()
+    }
+}
+
+#[cfg(test)]
+impl<R: utoipa::ToSchema> utoipa::ToSchema for Report<R> {
+    fn name() -> std::borrow::Cow<'static, str> {
+        format!("{}Report", R::name().trim_end_matches("Row")).into()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, utoipa::openapi::RefOr<utoipa::openapi::Schema>)>) {
+        schemas.push((R::name().into_owned(), R::schema()));
+        R::schemas(schemas);
+        schemas.push(("ReportSummary".to_owned(), <Summary as utoipa::PartialSchema>::schema()));
+        Summary::schemas(schemas);
+    }
+}
+
+/// A row of the report on reads, in the form that `by` selects.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub enum ReadsRow {
+    /// For `by=secret`.
+    Secret(SecretReads),
+    /// For `by=principal`.
+    Principal(PrincipalReads),
+}
+
+/// A row of the report on rotations, in the form that `by` selects.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub enum RotationsRow {
+    /// For `by=owner`.
+    Owner(OwnerRotations),
+    /// For `by=secret`.
+    Secret(SecretAge),
+}
+
 /// The scope and the limits of a report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ReportSummary))]
 pub struct Summary {
     /// The report's name.
     pub report: String,
@@ -94,6 +123,7 @@ pub struct Summary {
 
 /// One right of a person or machine, in words. A member without any has one row with an empty `path`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MemberAccess {
     /// The member's label.
     pub name: String,
@@ -125,6 +155,7 @@ pub struct MemberAccess {
 
 /// The reads of one secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretReads {
     /// The path with its mount.
     pub secret: String,
@@ -134,7 +165,7 @@ pub struct SecretReads {
     pub classification: Option<u8>,
     /// Whether the secret is known to have been removed since.
     pub deleted: bool,
-    /// Whether it still exists; `None` if the report cannot tell, as for an external store.
+    /// Whether it still exists; null if the report cannot tell, as for an external store.
     #[serde(default)]
     pub exists: Option<bool>,
     /// The reads in the period.
@@ -149,6 +180,7 @@ pub struct SecretReads {
 
 /// The reads by one principal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PrincipalReads {
     /// The reader, such as `approle role web`.
     pub principal: String,
@@ -162,6 +194,7 @@ pub struct PrincipalReads {
 
 /// The denials of one principal, target, action and reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Denials {
     /// The caller.
     pub principal: String,
@@ -181,6 +214,7 @@ pub struct Denials {
 
 /// A secret that nobody read in the period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct UnreadSecret {
     /// The path with its mount.
     pub secret: String,
@@ -196,6 +230,7 @@ pub struct UnreadSecret {
 
 /// A secret without an owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct UnownedSecret {
     /// The path with its mount.
     pub secret: String,
@@ -209,6 +244,7 @@ pub struct UnownedSecret {
 
 /// The age and the deadline of a secret or static role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretAge {
     /// The path with its mount.
     pub secret: String,
@@ -232,8 +268,9 @@ pub struct SecretAge {
 
 /// The secrets and static roles of one owner, by the state of their rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct OwnerRotations {
-    /// The team; `None` for the secrets without one.
+    /// The team; null for the secrets without one.
     pub owner: Option<String>,
     /// All of them: the sum of the five states.
     pub secrets: u64,
@@ -241,20 +278,21 @@ pub struct OwnerRotations {
     pub scheduled: u64,
     /// Those whose value was replaced in the period.
     pub rotated: u64,
-    /// [`RotationStatus::Ok`]
+    /// Those in the state `ok`.
     pub ok: u64,
-    /// [`RotationStatus::Due`]
+    /// Those in the state `due`.
     pub due: u64,
-    /// [`RotationStatus::Overdue`]
+    /// Those in the state `overdue`.
     pub overdue: u64,
-    /// [`RotationStatus::InProgress`]
+    /// Those in the state `in_progress`.
     pub in_progress: u64,
-    /// [`RotationStatus::Failed`]
+    /// Those in the state `failed`.
     pub failed: u64,
 }
 
-/// One version of a secret that the principal read. Only [`Summary::checklist`] says whether it still works.
+/// One version of a secret that the principal read. Only the `checklist` of the report says whether it still works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ExposureRow))]
 pub struct Exposure {
     /// The path with its mount.
     pub secret: String,
@@ -264,7 +302,7 @@ pub struct Exposure {
     pub owner: Option<String>,
     /// From 0 to 4, if this server stores the secret's metadata.
     pub classification: Option<u8>,
-    /// False if the server only used it for the principal. `None` if the secret's readers were dropped at a limit, and
+    /// False if the server only used it for the principal. Null if the secret's readers were dropped at a limit, and
     /// the principal may be one of them.
     pub seen: Option<bool>,
     /// The principal's reads in the period.
@@ -276,11 +314,13 @@ pub struct Exposure {
     pub keys: Vec<String>,
     /// A certificate that the principal asked for. `secret` is then its role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<IssuedCertificate>, nullable = false))]
     pub certificate: Option<Box<IssuedCertificate>>,
 }
 
 /// The share of reads with one control.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ControlsRow))]
 pub struct Control {
     /// `purpose`, `grant`, `bound_sender`, `any` or `none` of these three, `not_seen`, or `by_uri`.
     pub control: String,
@@ -288,12 +328,13 @@ pub struct Control {
     pub reads: u64,
     /// All reads; for `by_uri`, without those that are `not_seen`.
     pub total_reads: u64,
-    /// From 0 to 1; `None` if there are no reads.
+    /// From 0 to 1; null if there are no reads.
     pub share: Option<f64>,
 }
 
 /// An issuer, or a certificate that an engine has issued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CertificatesRow))]
 pub struct IssuedCertificate {
     /// The path of its mount, with the slash.
     pub mount: String,
@@ -311,13 +352,14 @@ pub struct IssuedCertificate {
     pub not_before: String,
     /// The end of its validity.
     pub not_after: String,
-    /// The state of its renewal. In an [`Exposure`] it is always `valid`.
+    /// The state of its renewal. In the report `exposure` it is always `valid`.
     pub status: CertificateStatus,
     /// Whether an issuer in its chain was revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub issuer_revoked: bool,
     /// For an issuer that needs attention, the failure to expect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub warning: Option<String>,
 }
 
@@ -332,6 +374,7 @@ impl IssuedCertificate {
 /// The state of a certificate's renewal, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CertificateRenewalStatus))]
 pub enum CertificateStatus {
     /// It has ended without a replacement.
     Expired,

@@ -191,6 +191,12 @@ impl<In, Out, const N: usize> Route<In, Out, N> {
         self
     }
 
+    /// Gives null this meaning, and still coerces members of another type.
+    pub const fn with_null(mut self, null: Null) -> Self {
+        self.declaration.null = null;
+        self
+    }
+
     /// See [`Declaration::has_optional_body`].
     pub const fn optional_body(mut self) -> Self {
         self.declaration.has_optional_body = true;

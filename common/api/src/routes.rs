@@ -6,7 +6,7 @@
 /// Declares the routes of one tag of the OpenAPI document.
 ///
 /// The schemas of `responses` require each field that their default value sends. `schemas` lists the types that no
-/// route names, such as the data of an event.
+/// route names, such as the data of an event. With an empty tag the operations have none, and their ids are in snake case.
 macro_rules! routes {
     (
         tag = $tag:literal, $description:literal;
@@ -43,16 +43,22 @@ macro_rules! subjects {
     };
 }
 
+pub mod audit;
 pub mod backups;
+pub mod by_uri;
 pub mod cluster;
 pub mod engines;
 pub mod execute;
 pub mod grants;
+pub mod reports;
 
 subjects! {
+    audit
     backups
+    by_uri
     cluster
     engines
     execute
     grants
+    reports
 }

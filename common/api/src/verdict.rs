@@ -22,6 +22,7 @@ pub enum Verdict {
 
 /// Something that was not examined. It is displayed as one line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = VerdictGap))]
 pub struct Gap {
     /// The thing and the cause, such as `node b did not answer`.
     pub what: String,

@@ -18,8 +18,10 @@ pub const RECORDS_PER_LOOKUP: usize = 64;
 /// The names behind the references in records. `None` marks a reference that has no name.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Those of secrets, objects and tokens.
-    pub resolved: Resolved,
+    /// The URIs of secrets and objects, by reference.
+    pub uris: BTreeMap<String, Option<String>>,
+    /// The tokens, by hash.
+    pub tokens: BTreeMap<String, Option<ResolvedToken>>,
     /// The labels of entities, by id.
     pub entities: BTreeMap<String, Option<String>>,
 }
@@ -33,14 +35,18 @@ pub enum Label {
     Id(String),
 }
 
+fn known<T>(found: Option<BTreeMap<String, T>>) -> impl Iterator<Item = (String, Option<T>)> {
+    found.into_iter().flatten().map(|(key, name)| (key, Some(name)))
+}
+
 impl Names {
     /// The request for the references and tokens of these records that were not asked for yet, if there are any.
     pub fn next_request(&mut self, records: &[&Value]) -> Option<ResolveRequest> {
         let refs = records.iter().flat_map(|record| {
             [&record["resource_ref"], &record["change"]["ref"], &record["summary"], &record["source"]["pod"]]
         });
-        let refs = mark_new(&mut self.resolved.uris, refs.filter_map(Value::as_str).collect());
-        let tokens = mark_new(&mut self.resolved.tokens, records.iter().copied().filter_map(token_hash).collect());
+        let refs = mark_new(&mut self.uris, refs.filter_map(Value::as_str).collect());
+        let tokens = mark_new(&mut self.tokens, records.iter().copied().filter_map(token_hash).collect());
         (!refs.is_empty() || !tokens.is_empty()).then(|| ResolveRequest::of_names(refs, tokens))
     }
 
@@ -51,21 +57,21 @@ impl Names {
 
     /// Adds the response to [`Names::next_request`].
     pub fn add(&mut self, found: Resolved) {
-        self.resolved.uris.extend(found.uris);
-        self.resolved.tokens.extend(found.tokens);
+        self.uris.extend(known(found.uris));
+        self.tokens.extend(known(found.tokens));
     }
 
     /// Adds the response to [`ResolveRequest::of_secret`], and returns its references. Those that the server has not
     /// named get the name `uri`.
     pub fn add_secret(&mut self, uri: &str, found: Resolved) -> Vec<String> {
-        self.resolved.uris.extend(found.refs.iter().map(|one| (one.clone(), Some(uri.to_owned()))));
-        self.resolved.uris.extend(found.uris);
+        self.uris.extend(found.refs.iter().map(|one| (one.clone(), Some(uri.to_owned()))));
+        self.uris.extend(known(found.uris));
         found.refs
     }
 
     /// The URI of the record's secret, or its path with the mount.
     pub fn resource(&self, record: &Value) -> Option<&str> {
-        self.resolved.uris.get(record["resource_ref"].as_str()?)?.as_deref()
+        self.uris.get(record["resource_ref"].as_str()?)?.as_deref()
     }
 
     /// The path of the administered object, and its name if the path has only an id.
@@ -102,12 +108,12 @@ impl Names {
     }
 
     fn text_in(&self, reference: &Value) -> Option<&str> {
-        Some(self.resolved.uris.get(reference.as_str()?)?.as_deref()?.split_once("://")?.1)
+        Some(self.uris.get(reference.as_str()?)?.as_deref()?.split_once("://")?.1)
     }
 
     /// The caller's token, if it still exists.
     pub fn token(&self, record: &Value) -> Option<&ResolvedToken> {
-        self.resolved.tokens.get(token_hash(record)?)?.as_ref()
+        self.tokens.get(token_hash(record)?)?.as_ref()
     }
 
     /// The caller.

@@ -50,11 +50,16 @@ impl Document {
         let (query, body) = In::describe(self, route.method.has_body());
         let (_, response) = Out::describe(self, true);
         let mut operation = json!({
-            "operationId": camel_case(name),
-            "tags": [self.tag],
             "parameters": parameters(route, query),
             "responses": self.responses(route, response),
         });
+
+        if self.tag.is_empty() {
+            operation["operationId"] = name.to_lowercase().into();
+        } else {
+            operation["operationId"] = camel_case(name).into();
+            operation["tags"] = json!([self.tag]);
+        }
 
         let comment = comment.iter().map(|line| line.trim()).collect::<Vec<_>>().join("\n");
         let (summary, description) = comment.split_once("\n\n").unwrap_or((&comment, ""));
@@ -99,7 +104,8 @@ impl Document {
     }
 
     fn responses(&mut self, route: &Declaration, message: Option<Value>) -> Value {
-        let schema = message.map(|message| if route.has_envelope { self.in_envelope(&message) } else { message });
+        let schema =
+            message.map(|message| if route.has_envelope { self.in_envelope(&message) } else { self.bare(message) });
         let content = content(route.response_media_type, "application/json", schema);
 
         let error = if route.is_among_vaults { "VaultError" } else { "Refused" };
@@ -118,6 +124,13 @@ impl Document {
             }
         }
         responses
+    }
+
+    /// A list is described in place, since generators would wrap a named one in a class.
+    fn bare(&mut self, message: Value) -> Value {
+        let name = message["$ref"].as_str().and_then(|target| target.rsplit('/').next()).unwrap_or_default();
+        let is_list = self.derived.get(name).is_some_and(|schema| schema["type"] == "array");
+        if is_list { self.derived.remove(name).unwrap() } else { message }
     }
 
     fn in_envelope(&mut self, data: &Value) -> Value {

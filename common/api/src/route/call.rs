@@ -91,6 +91,13 @@ impl<Query: Serialize, Out> Route<WithQuery<Query, Opaque>, Out> {
     }
 }
 
+impl<Out> Call<Out> {
+    /// The same request, where its input decides which of several forms the response has.
+    pub(crate) fn narrowed<Form>(self) -> Call<Form> {
+        Call { request: self.request, response: PhantomData }
+    }
+}
+
 impl<Out: DeserializeOwned> Call<Out> {
     /// Reads the body of a success, which is null if there was none.
     ///
