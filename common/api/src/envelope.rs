@@ -1,7 +1,7 @@
 //! The envelope around most responses of Vault's API.
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::auth::Auth;
 use crate::wrapping::WrapInfo;
@@ -44,9 +44,21 @@ impl<T> Default for Envelope<T> {
     }
 }
 
+/// The query of a `LIST`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct ListQuery {
+    /// Only the names after this one.
+    pub after: Option<String>,
+    /// The most names.
+    pub limit: Option<usize>,
+}
+
 /// The `data` of a `LIST` response.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct KeyList {
     /// The names; those of folders end in a slash.
     pub keys: Vec<String>,

@@ -1,21 +1,16 @@
-//! Incidents: `sys/incidents`. The server writes these same types, in the `data` of Vault's envelope.
-//!
-//! | request | body | response |
-//! |---|---|---|
-//! | `POST sys/incidents/plan`, `POST sys/incidents` | [`Open`] | [`Incident`] |
-//! | `GET sys/incidents`, also with `open=true` | | [`Page`] |
-//! | `GET sys/incidents/ID` | | [`Incident`] |
-//! | `POST sys/incidents/ID/` `retry`, `contain`, `end`, `keep`, `rotate`, `confirm`, `lift`, `close` | [`Step`] | [`Incident`] |
+//! The messages of [incidents](crate::routes::incidents).
 //!
 //! Most members are required, so that no other response reads as a finished checklist. Times are RFC 3339, in UTC. Each
 //! `request_id` is that of audit records.
 
+mod requests;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::requests::{Closing, Comment, Confirmation, Ending, HandOver, IncidentQuery, Open, Replacement};
 pub use self::rows::{Action, Fate, Row, RowKind, RowState, named};
 use crate::team::MemberResult;
 
@@ -26,75 +21,9 @@ pub const SEARCH_GOES_ON: &str = "the search goes on with each request";
 /// A part of the warning about a variable whose rotation could not be started.
 pub const NOT_ROTATED: &str = "was not rotated";
 
-/// A request to open an incident, about either a principal or a secret.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Open {
-    /// A name, an accessor or a token.
-    pub principal: Option<crate::Hidden>,
-    /// A path with its mount, or `PATH#KEY` for one variable.
-    pub secret: Option<String>,
-    /// The version of `secret` that has leaked. The default is the current one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<u64>,
-    /// In place of `secret`: a leaked value or file. It is not stored.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<crate::Hidden>,
-    /// The start of the period whose changes count: a time, a date, or a duration before now.
-    pub since: Option<String>,
-    /// The cause, in words.
-    pub reason: Option<String>,
-    /// Whether the principal leaves, and nothing is known to have leaked.
-    pub offboard: bool,
-    /// With `offboard`: the person who takes over schedules and the credentials of services.
-    pub successor: Option<String>,
-    /// Disables the secret's current version instead of rotating it.
-    pub disable: bool,
-    /// States that a random value can replace the secret.
-    pub generate: bool,
-    /// The time for which the old value stays readable after the rotation.
-    pub overlap: Option<String>,
-    /// Accepts the [`Incident::lockouts`].
-    pub allow_lockout: bool,
-    /// Ends nothing, so that the block can be lifted without loss.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub block_only: bool,
-    /// The ids of shared items that stay, whatever the plan says.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keep: Vec<String>,
-    /// The ids of shared items that end, whatever the plan says.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub end: Vec<String>,
-}
-
-/// The parameters of a later step.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Step {
-    /// The cause, in words.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Paths, or `PATH#KEY`. For `rotate`: those that a random value can replace. For `confirm`: those to accept.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub secrets: Vec<String>,
-    /// For `rotate`: see [`Open::overlap`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub overlap: Option<String>,
-    /// For `confirm` and `close`: the rows that no longer work, by their ids or as `PATH#KEY`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub revoked: Vec<String>,
-    /// For `close`: accepts all open rows, with the reason.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
-    /// The ids of the rows to `end`, to `keep`, or to accept with `confirm`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub items: Vec<String>,
-    /// For `keep`: the person who takes them over.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub successor: Option<String>,
-}
-
 /// An incident, or the plan for one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Incident {
     /// Its subject and state.
     pub summary: Summary,
@@ -102,9 +31,11 @@ pub struct Incident {
     pub rows: Vec<Row>,
     /// After an offboarding: the name of the person, until she is removed from the team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub to_remove: Option<String>,
     /// In a plan: the id of the incident that blocks the principal already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub blocked_by: Option<String>,
     /// The steps so far, oldest first.
     pub timeline: Vec<Event>,
@@ -117,13 +48,15 @@ pub struct Incident {
     pub settings: BTreeMap<String, BTreeSet<String>>,
     /// After a lift: the invitation or secret id that replaces the principal's. It is shown only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub login: Option<Box<MemberResult>>,
     /// All of its changes. Those that need a review are also rows.
     pub changes: Vec<Change>,
     /// The origins by which audit records name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub origins: Option<Origins>,
-    /// In a plan: the reasons why it needs [`Open::allow_lockout`].
+    /// In a plan: the reasons why it needs `allow_lockout`.
     pub lockouts: Vec<String>,
     /// Further remarks for a person.
     pub notes: Vec<String>,
@@ -134,6 +67,7 @@ pub struct Incident {
 
 /// One key of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentVariable))]
 pub struct Variable {
     /// The path with its mount.
     pub path: String,
@@ -143,6 +77,7 @@ pub struct Variable {
 
 /// The subject and state of an incident.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentSummary))]
 pub struct Summary {
     /// `inc_…`; empty in a plan.
     pub id: String,
@@ -152,6 +87,7 @@ pub struct Summary {
     pub target: String,
     /// The only variable of that secret that has leaked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub key: Option<String>,
     /// The cause that was given.
     pub reason: Option<String>,
@@ -161,14 +97,15 @@ pub struct Summary {
     pub opened_by: String,
     /// The time of that.
     pub opened_at: String,
-    /// `None` while it is open.
+    /// The time of its close; null while it is open.
     pub closed_at: Option<String>,
     /// The name of the caller who closed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub closed_by: Option<String>,
     /// Whether the principal is blocked now. Closing does not change that.
     pub blocked: bool,
-    /// See [`Open::block_only`].
+    /// Whether it ends nothing, so that the block can be lifted without loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub block_only: bool,
 }
@@ -176,6 +113,7 @@ pub struct Summary {
 /// The kind of an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentKind))]
 pub enum Kind {
     /// The credentials of a principal have leaked.
     #[default]
@@ -188,6 +126,7 @@ pub enum Kind {
 
 /// An entry of the timeline.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentEvent))]
 pub struct Event {
     /// The time.
     pub at: String,
@@ -201,6 +140,7 @@ pub struct Event {
 
 /// Something that the principal holds or made. Tokens of one name are one item.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentItem))]
 pub struct Item {
     /// A noun, such as `token`, `secret id` or `certificate`.
     pub kind: String,
@@ -222,14 +162,16 @@ pub struct Item {
     pub request_id: Option<String>,
     /// `it_…`, if a person can end, keep or hand over this item.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub id: Option<String>,
     /// The time at which such an item was made.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub created: Option<String>,
-    /// With [`ItemState::HandedOver`]: it stays without a successor.
+    /// In the state `handed_over`: it stays without a successor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub kept: bool,
-    /// With [`ItemState::Pending`]: the incident only blocks, and does not end it.
+    /// In the state `pending`: the incident only blocks, and does not end it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
     /// Whether it stays, and nobody has confirmed that the principal cannot use it.
@@ -237,9 +179,10 @@ pub struct Item {
     pub needs_confirmation: bool,
 }
 
-/// The state of an [`Item`].
+/// The state of an item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentItemState))]
 pub enum ItemState {
     /// It has not ended yet.
     #[default]
@@ -256,6 +199,7 @@ pub enum ItemState {
 
 /// A version of a secret that is or was exposed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentSecret))]
 pub struct Secret {
     /// The path with its mount.
     pub path: String,
@@ -274,6 +218,7 @@ pub struct Secret {
 
 /// The principal's last change of one kind to an object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentChange))]
 pub struct Change {
     /// The time.
     pub at: String,
@@ -287,11 +232,13 @@ pub struct Change {
     pub record_id: String,
     /// For a step of a command such as `people add`: the `record_id` of that command. Responses leave steps out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub step_of: Option<String>,
 }
 
 /// The entries of `auth.origins` that make an audit record the principal's.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentOrigins))]
 pub struct Origins {
     /// A record has one of these.
     pub any: Vec<String>,
@@ -301,11 +248,13 @@ pub struct Origins {
     pub complete: bool,
     /// The time before which the principal did not exist, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub created: Option<String>,
 }
 
 /// Incidents, the newest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentPage))]
 pub struct Page {
     /// The incidents.
     pub incidents: Vec<Summary>,

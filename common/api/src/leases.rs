@@ -1,12 +1,14 @@
-//! Leases of database credentials on the native API: `/v1/leases`.
+//! The messages of [leases](crate::routes::leases), and of the queue of revocations on Vault's `sys/leases`.
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::grants::Confirmation;
-use crate::{Hidden, Nullable};
+use crate::grants::{Confirmation, GrantUse};
+use crate::{Hidden, Nullable, SecretData};
 
 /// A request for an account.
 #[skip_serializing_none]
@@ -34,26 +36,37 @@ pub struct RenewRequest {
     pub ttl_seconds: Option<u64>,
 }
 
+/// The query of the list of leases.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct LeaseQuery {
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most entries on a page.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
+    pub limit: Option<usize>,
+    /// Only leases whose URI begins with this text.
+    pub prefix: Option<String>,
+}
+
 /// A lease.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Lease {
     pub lease_id: String,
     /// Its id on Vault's paths.
-    #[serde(default)]
     pub vault_lease_id: String,
     /// Null if the role cannot be written as a URI.
     pub uri: Option<String>,
     /// One of `active`, `revoking`.
     pub state: String,
-    #[serde(default)]
     #[cfg_attr(test, schema(format = DateTime))]
     pub issued_at: String,
-    #[serde(default)]
     #[cfg_attr(test, schema(format = DateTime))]
     pub expires_at: String,
     /// No renewal passes this time.
-    #[serde(default)]
     #[cfg_attr(test, schema(format = DateTime))]
     pub max_expires_at: String,
     /// The time left.
@@ -62,17 +75,17 @@ pub struct Lease {
     pub purpose: Option<String>,
     pub cnf: Option<Confirmation>,
     pub grant: Option<LeaseGrant>,
-    /// The account of a new lease. The server appends it as text, so that it is not copied.
-    #[serde(skip_serializing)]
-    pub data: Option<Account>,
 }
 
-/// The members that only a new [`Lease`] has.
-#[derive(Debug, Deserialize)]
+/// A new lease.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct IssuedLease {
+    #[serde(flatten)]
+    pub lease: Lease,
     pub decision_id: String,
-    pub data: Account,
+    #[cfg_attr(test, schema(value_type = Account))]
+    pub data: SecretData,
 }
 
 /// The grant that a lease was issued with. Only a new lease has more than its id.
@@ -91,6 +104,17 @@ pub struct LeaseGrant {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub expires_at: Option<String>,
+}
+
+impl From<GrantUse> for LeaseGrant {
+    fn from(GrantUse { grant_id, max_uses, uses_remaining, expires_at }: GrantUse) -> Self {
+        Self {
+            grant_id,
+            max_uses: max_uses.into(),
+            uses_remaining: uses_remaining.into(),
+            expires_at: Some(expires_at),
+        }
+    }
 }
 
 /// A page of leases.
@@ -116,14 +140,57 @@ pub struct RevokedLease {
     pub warnings: Option<Vec<String>>,
 }
 
-/// The credentials of a database account.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+impl RevokedLease {
+    /// Whether its account is gone. If not, the server keeps trying.
+    pub fn is_revoked(&self) -> bool {
+        self.state == "revoked"
+    }
+}
+
+/// The credentials of an account. An external store can add members.
+#[derive(Debug, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DatabaseAccount))]
 pub struct Account {
     /// The user name.
     pub username: String,
     /// The password.
-    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password, nullable = false))]
     pub password: Option<Hidden>,
+}
+
+/// The data of `sys/leases?type=revoking`. Vault has the path, but not this type.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RevocationQueue {
+    pub lease_count: usize,
+    /// The lease that ended first is at the top.
+    pub leases: Vec<QueuedLease>,
+}
+
+/// A lease that has ended, and whose credential still exists.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct QueuedLease {
+    /// Its id on Vault's paths.
+    pub lease_id: String,
+    /// `ls_…`
+    pub id: String,
+    /// The accessor of its mount.
+    pub mount_id: String,
+    /// The system that has the credential.
+    pub system: String,
+    pub ended: String,
+    pub attempts: u32,
+    /// The cause of the last failure, or empty.
+    pub error: String,
+    /// `None` if it only waits for its turn.
+    pub next_try: Option<String>,
+}
+
+/// The data of `sys/leases/count?type=revoking`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RevocationCount {
+    /// By the accessor of the mount.
+    pub counts: BTreeMap<String, u64>,
+    pub lease_count: u64,
+    /// The time since the first of them ended.
+    pub oldest_seconds: i64,
 }

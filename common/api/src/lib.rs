@@ -36,6 +36,7 @@ pub mod grant_requests;
 pub mod grants;
 pub mod health;
 pub mod help;
+pub mod hooks;
 pub mod import;
 pub mod incidents;
 pub mod kv;

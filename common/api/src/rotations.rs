@@ -1,16 +1,9 @@
-//! Rotations: `/v1/rotations`. The server reads and writes these same types.
-//!
-//! | request | body or query | response |
-//! |---|---|---|
-//! | `POST rotations` | [`StartRequest`] | 201, [`Rotation`] |
-//! | `GET rotations` | `prefix` (a URI) or `path`, `state`, `active`, `after`, `limit` | [`RotationPage`], newest first |
-//! | `GET rotations/<id>` | | [`Rotation`], with its [`Usage`] |
-//! | `GET rotations/latest` | `uri`, or `path` and `key` | the same for the newest rotation of a secret or key |
-//! | `POST rotations/<id>/<step>` | [`StepRequest`] | [`Rotation`] |
-//! | `POST rotations/latest/<step>` | [`StepRequest`] with `uri` or `path` | [`Rotation`] |
+//! The messages of [rotations](crate::routes::rotations).
 //!
 //! A request waits a few seconds for hooks and other systems. If [`Rotation::pending`] is set in its response, the step is
 //! accepted but not done, and the server continues it. A step can also end in [`State::Failed`].
+
+mod requests;
 
 use std::fmt;
 
@@ -18,6 +11,9 @@ use keyward_model::text::ago;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+pub use self::requests::{
+    BulkRotate, CanaryStep, FinalStep, ReportStep, RotationQuery, RotationStep, StartRequest, StatusQuery,
+};
 use crate::directory::short_name;
 use crate::readers::Holder;
 use crate::verdict::{Gap, Verdict};
@@ -27,58 +23,6 @@ use crate::{Hidden, SecretData};
 pub const LATEST: &str = "latest";
 /// An older read is awaited only if it is that of a machine.
 const RECENT_S: u64 = 600;
-
-/// Starts a rotation. Without `value` and `generator`, the default generator makes the value.
-#[skip_serializing_none]
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct StartRequest {
-    /// The URI of the secret; `#key` names the key to change.
-    pub uri: Option<String>,
-    /// Instead of `uri`: the path with its mount, such as `secret/prod/app/db` or `database/static-roles/app`.
-    pub path: Option<String>,
-    /// The keys to change. A secret with one key needs none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<String>,
-    /// The new value.
-    #[cfg_attr(test, schema(schema_with = crate::schemas::rotated_value))]
-    pub value: Option<NewValue>,
-    /// Generates a value for each key.
-    pub generator: Option<Generator>,
-    /// How the credential changes in the system that accepts it.
-    pub strategy: Option<Strategy>,
-    /// Serves the new version under the alias `next` before it is promoted.
-    pub canary: Option<Canary>,
-    /// How long the old version stays readable after the promotion, at least; by default a day.
-    #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    pub overlap_seconds: Option<u32>,
-    /// How long after the promotion a rollback is accepted. If it is given, the overlap lasts at least as long; if not,
-    /// the completion can end it early.
-    #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    pub rollback_seconds: Option<u32>,
-    /// Destroys the old version this long after the completion. Needs the right to destroy.
-    #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    pub destroy_after_seconds: Option<u32>,
-    /// The names of hooks. By default those of the key's schedule or last rotation; `{}` calls none.
-    pub hooks: Option<Hooks>,
-    /// Promotes as soon as the canary allows it. Needs the right to promote. Default: false, but true in a schedule.
-    pub auto_promote: Option<bool>,
-    /// Completes once the overlap is over and the old version is unused. Default: true.
-    pub auto_complete: Option<bool>,
-    /// Starts only if this is the current version.
-    pub expected_version: Option<u64>,
-    /// The rotation fails if it is not promoted by this time (RFC 3339).
-    #[cfg_attr(test, schema(format = DateTime))]
-    pub deadline: Option<String>,
-    /// Why the secret is rotated.
-    pub reason: Option<String>,
-    /// The change ticket.
-    pub ticket: Option<Ticket>,
-    /// The purpose, for rules and the audit log.
-    #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
-    pub purpose: Option<String>,
-}
 
 /// A given value.
 #[derive(Debug, Serialize, Deserialize)]
@@ -206,7 +150,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The last segment of its request path.
+    /// Its name in commands and forms.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Canary => "canary",
@@ -217,35 +161,6 @@ impl Step {
             Self::Abort => "abort",
         }
     }
-}
-
-/// The body of a [`Step`]. A member that the step does not use is an error.
-#[skip_serializing_none]
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct StepRequest {
-    /// With `latest`: the URI of the secret.
-    pub uri: Option<String>,
-    /// With `latest`: its path, instead of `uri`.
-    pub path: Option<String>,
-    /// `canary`: its conditions.
-    pub canary: Option<Canary>,
-    /// `report`: successful uses since the caller's last report.
-    #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    pub ok: Option<u32>,
-    /// `report`: failed uses since the caller's last report.
-    #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    pub errors: Option<u32>,
-    /// `complete`, `rollback` and `abort`: does not wait for the overlap and for the readers of the value that ends. If a
-    /// pending call has failed, it gives that up. Needs `reason`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
-    /// Why the step is taken.
-    pub reason: Option<String>,
-    /// The purpose, for rules and the audit log.
-    #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
-    pub purpose: Option<String>,
 }
 
 /// The state of a rotation.
@@ -531,7 +446,7 @@ pub struct UsedCopy {
     /// The subjects that may still have the old value from it.
     pub users: Vec<String>,
     /// The time after which the rotation no longer waits for those of them that do not report their cache.
-    #[cfg_attr(test, schema(format = DateTime))]
+    #[cfg_attr(test, schema(format = DateTime, nullable = false))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_until: Option<String>,
 }
@@ -666,7 +581,7 @@ pub struct Reader {
     pub moved: bool,
 }
 
-/// The response to `GET rotations`. A page may be short or empty although another follows.
+/// A page of rotations. It may be short or empty although another follows.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RotationPage {

@@ -50,7 +50,12 @@ pub mod cluster;
 pub mod engines;
 pub mod execute;
 pub mod grants;
+pub mod hooks;
+pub mod incidents;
+pub mod leases;
+pub mod notifications;
 pub mod reports;
+pub mod rotations;
 
 subjects! {
     audit
@@ -60,5 +65,10 @@ subjects! {
     engines
     execute
     grants
+    hooks
+    incidents
+    leases
+    notifications
     reports
+    rotations
 }

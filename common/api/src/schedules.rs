@@ -1,36 +1,14 @@
-//! Schedules and deadlines of rotations. The server reads and writes these same types.
-//!
-//! | request | body or query | response |
-//! |---|---|---|
-//! | `PUT rotations/schedule` | [`ScheduleRequest`] | [`Schedule`] |
-//! | `GET`, `DELETE rotations/schedule` | `uri` | [`ScheduleStatus`]; 204 |
-//! | `GET rotations/schedules` | `prefix`, `after`, `limit` | [`SchedulePage`] |
-//! | `GET rotations/overdue` | `prefix`, `owner`, `after`, `limit` | [`OverduePage`] |
+//! The messages of the schedules and deadlines of [rotations](crate::routes::rotations).
+
+mod requests;
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+pub use self::requests::{
+    CanaryChange, OverdueQuery, ScheduleAddress, ScheduleQuery, ScheduleRequest, SecretScheduleRequest,
+};
 use crate::rotations::{Canary, Generator, Hooks, Strategy};
-
-/// A schedule and its place.
-#[derive(Debug, Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct ScheduleRequest {
-    /// The settings.
-    #[serde(flatten)]
-    pub settings: Settings,
-    /// The URI of a secret, of one `#key`, or of a folder with a trailing slash.
-    pub uri: String,
-    /// Only shows what it would do.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub preview: bool,
-    /// Changes only the given members, and adds `blackouts` to the stored ones. Otherwise all settings are replaced.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub merge: bool,
-    /// Accepts the `losses`, for which the request is otherwise refused.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
-}
 
 /// The settings of a schedule. Durations are ISO 8601 (`P30D`), or like `30d` and `12h`.
 #[skip_serializing_none]

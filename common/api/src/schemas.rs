@@ -12,8 +12,8 @@ use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, Ref, RefOr, Sche
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
 use crate::{
-    approvals, break_glass, bulk, bulk_operations, events, execute, explanations, grant_requests, grants, leases,
-    policies, policy_steps, policy_versions, replay, rotations, schedules, sdk, secret_changes, secrets, variables,
+    approvals, break_glass, bulk, bulk_operations, events, execute, explanations, grant_requests, grants, policies,
+    policy_steps, policy_versions, replay, sdk, secret_changes, secrets, variables,
 };
 
 /// The types of their fields are included.
@@ -39,8 +39,6 @@ use crate::{
     grant_requests::GrantItem,
     grants::RevokeGrantsRequest,
     grants::Revoked,
-    leases::IssueRequest,
-    leases::RenewRequest,
     policies::PolicyChange,
     policy_steps::ActivatedVersion,
     policy_steps::ActivationRequest,
@@ -50,14 +48,6 @@ use crate::{
     policy_steps::ReplayRequest,
     policy_steps::SubmissionRequest,
     replay::Replay,
-    rotations::Canary,
-    rotations::Generator,
-    rotations::RotationPage,
-    schedules::OverduePage,
-    schedules::Period,
-    schedules::SchedulePage,
-    schedules::ScheduleRequest,
-    schedules::ScheduleStatus,
     sdk::Report,
     secret_changes::AddVersionRequest,
     secret_changes::ClassificationRequest,
@@ -103,10 +93,6 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<grants::IssuedGrant>,
     response::<grants::IssuedGrants>,
     response::<grants::Obligation>,
-    response::<leases::Lease>,
-    response::<leases::LeaseGrant>,
-    response::<leases::LeasePage>,
-    response::<leases::RevokedLease>,
     response::<policies::Diagnostic>,
     response::<policies::Draft>,
     response::<policies::DraftRejection>,
@@ -124,9 +110,6 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<policy_versions::PolicyVersion>,
     response::<policy_versions::PolicyVersionDetail>,
     response::<policy_versions::PolicyVersionPage>,
-    response::<schedules::OverduePage>,
-    response::<schedules::Schedule>,
-    response::<schedules::ScheduleStatus>,
     response::<secrets::AddedVersion>,
     response::<secrets::AliasList>,
     response::<secrets::AliasTarget>,
@@ -158,6 +141,7 @@ const ALSO_IN_RESPONSES: &[&str] = &[
     "Period",
     "PolicyChange",
     "RotationTicket",
+    "ScheduleSettings",
     "SqlStatement",
     "SshArgument",
     "SshCommand",

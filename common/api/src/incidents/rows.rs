@@ -11,16 +11,18 @@ const NAMED_MAX: usize = 10;
 /// One credential, login, change or gap that Keyward must end, or for which a person must answer.
 #[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentRow))]
 pub struct Row {
     /// The name by which steps take it.
     pub id: String,
-    /// What it is about.
+    /// The kind of its subject.
     pub kind: RowKind,
     /// Its subject, as one line. For a credential, that is the place in which it was exposed.
     pub title: String,
     /// Whether it is open, or how it was ticked.
     pub state: RowState,
     /// For a credential: whether Keyward still serves it.
+    #[cfg_attr(test, schema(nullable = false))]
     pub fate: Option<Fate>,
     /// For a credential: the variables that serve it, or else those that did. Those that were exposed come first.
     #[serde(default)]
@@ -29,6 +31,7 @@ pub struct Row {
     #[serde(default)]
     pub programs: Vec<String>,
     /// For a credential: the team that owns its first place.
+    #[cfg_attr(test, schema(nullable = false))]
     pub owner: Option<String>,
     /// While it is open: what to do. Afterwards: the reason that was given, which may be empty.
     pub detail: String,
@@ -36,14 +39,17 @@ pub struct Row {
     #[serde(default)]
     pub actions: Vec<Action>,
     /// The person or hook that ticked it, if that is known.
+    #[cfg_attr(test, schema(nullable = false))]
     pub by: Option<String>,
     /// The time of that, if it is known.
+    #[cfg_attr(test, schema(nullable = false))]
     pub at: Option<String>,
 }
 
-/// The subject of a [`Row`].
+/// The subject of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentRowKind))]
 pub enum RowKind {
     /// A value, in all of its places.
     Credential,
@@ -55,9 +61,10 @@ pub enum RowKind {
     Gap,
 }
 
-/// The state of a [`Row`].
+/// The state of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentRowState))]
 pub enum RowState {
     /// Somebody must act.
     Open,
@@ -69,9 +76,10 @@ pub enum RowState {
     Accepted,
 }
 
-/// A step that applies to an open [`Row`].
+/// A step that applies to an open row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = IncidentAction))]
 pub enum Action {
     /// `rotate` replaces it without being told its name.
     Rotate,
@@ -92,6 +100,7 @@ pub enum Action {
 /// The state of a credential: served, withdrawn or revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CredentialFate))]
 pub enum Fate {
     /// Readers of a variable get it.
     Served,

@@ -6,24 +6,17 @@ use serde_json::{Map, Value, json};
 use utoipa::PartialSchema;
 
 use super::as_published;
-use crate::{audit, error, execute, grant_requests, leases, policies, questions, reads, rotations, schedules, sdk};
+use crate::{audit, error, execute, grant_requests, policies, questions, reads, sdk};
 
 /// The schemas by name.
 pub(super) fn schemas() -> BTreeMap<String, Value> {
     let mut all = Schemas::default();
     all.add_grants();
     all.add_questions();
-    all.add_rotations();
     all.add_calls();
     all.add_reads();
     all.add_drafts();
     all.add_errors();
-
-    all.add(
-        "IssuedLease",
-        "A new lease.",
-        &Part::of::<leases::IssuedLease>().requiring(&["decision_id", "data"]).extending("Lease"),
-    );
 
     all.add(
         "ResolveRequest",
@@ -36,12 +29,6 @@ pub(super) fn schemas() -> BTreeMap<String, Value> {
         "CacheGuidance",
         "The longest times for which a client may use the value.",
         &Part::of::<sdk::CacheGuidance>().requiring(&["ttl_seconds", "max_stale_seconds"]),
-    );
-
-    all.add(
-        "DatabaseAccount",
-        "The credentials of an account. An external store can add members.",
-        &Part::of::<leases::Account>().requiring(&["username"]),
     );
 
     all.add(
@@ -119,40 +106,6 @@ impl Schemas {
         self.add("PolicyTest", "A decision that must come out as stated. It needs `uri`.", &test);
         self.add("WhoCanRequest", "A question with `uri`.", &who_can);
         self.add("ExplainRequest", "A question with `uri`, or `decision_id` alone.", &question(questions::EXPLAIN));
-    }
-
-    fn add_rotations(&mut self) {
-        let start = Part::of::<rotations::StartRequest>;
-        let schedule = Part::of::<schedules::Settings>().extending("RotationSettings");
-        let plan = start().without(&["uri", "path", "purpose"]).extending("RotationSettings");
-        let bulk = start().only(&["uri"]).tagged("op", "rotate").requiring(&["uri"]);
-        self.add("RotationSettings", "The settings that rotations and schedules share.", &plan.shared_with(&schedule));
-
-        self.add(
-            "ScheduleSettings",
-            "The settings of a schedule. Durations are like `30d`, `12h` or `P30D`.",
-            &schedule,
-        );
-        self.add("RotationPlan", "The terms of one rotation.", &plan);
-
-        self.add(
-            "StartRotationRequest",
-            "A new rotation of the secret that `uri` or `path` names.",
-            &start().extending("RotationPlan"),
-        );
-
-        self.add(
-            "BulkRotate",
-            "Starts a rotation with `value` or `generator`. Without a canary, it is promoted at once.",
-            &bulk.extending("RotationPlan"),
-        );
-
-        let shared = Part::of::<rotations::StepRequest>().without(&["canary", "ok", "errors", "force"]);
-        let step = |members: &[&str]| Part::of::<rotations::StepRequest>().only(members).extending("RotationStep");
-        self.add("RotationStep", "The members that every step takes.", &shared);
-        self.add("CanaryStep", "The start of a canary.", &step(&["canary"]));
-        self.add("ReportStep", "The uses of the new version since the caller's last report.", &step(&["ok", "errors"]));
-        self.add("FinalStep", "A step that ends a rotation.", &step(&["force"]));
     }
 
     fn add_calls(&mut self) {
