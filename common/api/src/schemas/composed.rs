@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use utoipa::PartialSchema;
 
 use super::as_published;
-use crate::{audit, error, execute, grant_requests, policies, questions, reads, sdk};
+use crate::{error, execute, grant_requests, policies, questions, reads, sdk};
 
 /// The schemas by name.
 pub(super) fn schemas() -> BTreeMap<String, Value> {
@@ -19,23 +19,11 @@ pub(super) fn schemas() -> BTreeMap<String, Value> {
     all.add_errors();
 
     all.add(
-        "ResolveRequest",
-        "The names to translate; at least one, and at most 256 references and hashes.",
-        &Part::of::<audit::ResolveRequest>(),
-    );
-    all.add("Resolved", "The translations. Objects that no longer exist are left out.", &Part::of::<audit::Resolved>());
-
-    all.add(
         "CacheGuidance",
         "The longest times for which a client may use the value.",
         &Part::of::<sdk::CacheGuidance>().requiring(&["ttl_seconds", "max_stale_seconds"]),
     );
 
-    all.add(
-        "ResolvedToken",
-        "A live token.",
-        &Part::of::<audit::ResolvedToken>().requiring(&["accessor", "display_name"]),
-    );
     all.schemas
 }
 
