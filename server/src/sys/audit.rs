@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_api::audit::{Resolved, ResolvedToken};
+use keyward_api::audit::{ResolveRequest, Resolved, ResolvedToken};
+use keyward_api::routes::audit::{GET_AUDIT_SINKS, RESOLVE_AUDIT_NAMES};
 use keyward_audit::search::RESOLVE_ACTION;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::references;
@@ -25,6 +26,7 @@ use keyward_core::identity::scopes::Scope::{AuditResolve, SysOperate};
 use keyward_core::identity::token::walk::{self, TokenRow};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, RunsOn, SYS_QUERY, SYS_READ, ScopeRule};
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
@@ -49,14 +51,6 @@ const DEVICES: [&str; 3] = ["audit", "stream", "file"];
 /// No secret is below these, so a path there is that of an administered object.
 const OBJECT_FOLDERS: [&str; 3] = ["sys/", "auth/", "identity/"];
 
-const FIELDS: &[Field] = &[
-    Field::text("uri"),
-    Field::text("key"),
-    Field::text("accessor"),
-    Field::text("ref"),
-    Field::texts("refs"),
-    Field::texts("tokens"),
-];
 const HASH_FIELDS: &[Field] = &[Field::captured("path"), Field::text("input"), Field::bool("header")];
 
 /// Audit endpoints under `sys/`.
@@ -73,11 +67,10 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.audit-sinks",
         is_essential: true,
-        pattern: "audit-sinks",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         runs_on: RunsOn::ThisNode,
-        handler: Handler::Sync(|context, _| Ok(ApiResponse::data(&json!(keyward_sinks::status(&context.worker.app))))),
-        ..SYS_READ
+        handler: Handler::Sync(|context, _| respond(&GET_AUDIT_SINKS, &keyward_sinks::status(&context.worker.app))),
+        ..SYS_READ.serving(&GET_AUDIT_SINKS)
     },
     devices::ENABLE,
     devices::DISABLE,
@@ -90,15 +83,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
 pub static RESOLVE: Engine = Engine {
     kind: "audit",
     family: RouteFamily::Audit,
-    mount_point: MountPoint::Fixed("audit/resolve"),
+    mount_point: MountPoint::Fixed(RESOLVE_AUDIT_NAMES.declaration.path),
     endpoints: &[&[Endpoint {
         name: "audit.resolve",
-        pattern: "",
         scopes: ScopeRule::AnyOf(&[AuditResolve]),
         audit: AuditSpec::new(EventKind::SysRead, RESOLVE_ACTION, "system"),
-        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(resolve(context))),
-        ..SYS_QUERY
+        ..SYS_QUERY.serving_below(2, &RESOLVE_AUDIT_NAMES)
     }]],
     ..Engine::SECRETS
 };
@@ -109,15 +100,10 @@ pub static RESOLVE: Engine = Engine {
 /// # Errors
 /// Fails if the request has nothing to resolve, or too much, or if `uri` is no path.
 async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let text = |name: &str| Ok::<_, Refusal>(context.params.string(name)?.filter(|text| !text.is_empty()));
-    let uri = text("uri")?;
-    let key = context.params.verbatim("key")?;
-    let accessor = text("accessor")?;
-    let reference = text("ref")?;
-    let mut refs: BTreeSet<String> = context.params.strings("refs")?.unwrap_or_default().into_iter().collect();
-    refs.extend(reference.map(|reference| reference.into_owned()));
-
-    let tokens: BTreeSet<String> = context.params.strings("tokens")?.unwrap_or_default().into_iter().collect();
+    let ResolveRequest { uri, key, accessor, reference, refs, tokens } = context.input(&RESOLVE_AUDIT_NAMES)?;
+    let [uri, accessor, reference] = [uri, accessor, reference].map(|text| text.filter(|text| !text.is_empty()));
+    let refs: BTreeSet<String> = refs.into_iter().chain(reference).collect();
+    let tokens = BTreeSet::from_iter(tokens);
     if refs.len() + tokens.len() > NAMES_MAX {
         return Err(Refusal::malformed(format!(
             "at most {NAMES_MAX} references and tokens can be resolved per request"
@@ -150,7 +136,7 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         if secret != uri && key.is_none() && !uri.contains("://") {
             let found = references_of(context, secret, None)?;
             requested.extend(found.first().cloned());
-            resolved.uris.extend(found.iter().map(|one| (one.clone(), Some(references::forms_of(secret).0))));
+            resolved.uris = Some(found.iter().map(|one| (one.clone(), references::forms_of(secret).0)).collect());
             resolved.refs.extend(found);
             warnings.push(format!(
                 "this includes all keys and versions of `{secret}`; \
@@ -159,9 +145,6 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     }
 
-    let has_no_uris = refs.is_empty() && resolved.uris.is_empty();
-    let unasked = [("refs", uri.is_none()), ("uris", has_no_uris), ("tokens", tokens.is_empty())];
-
     if let Some(accessor) = &accessor {
         resolved.token = Some(TokenAuditId::of(keyward_core::pipeline::names::accessor(accessor)).hex);
     }
@@ -169,22 +152,18 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if !refs.is_empty() {
         let (uris, gaps) = resolve_uris(context, refs).await?;
         resolved.gaps = gaps;
-        resolved.uris.extend(uris.into_iter().map(|(one, uri)| (one, Some(uri))));
+        resolved.uris.get_or_insert_default().extend(uris);
     }
 
     if !tokens.is_empty() {
-        resolved.tokens = resolve_tokens(context, tokens).await?;
+        resolved.tokens = Some(resolve_tokens(context, tokens).await?);
     }
     if names_token {
         context.update_audit(|audit_context| audit_context.object = Some("token"));
     }
     record(context, requested).await?;
 
-    let mut data = json!(resolved);
-    if let Some(members) = data.as_object_mut() {
-        members.retain(|name, _| !unasked.contains(&(name.as_str(), true)));
-    }
-    Ok(ApiResponse::data(&data).and_warn(warnings))
+    Ok(respond(&RESOLVE_AUDIT_NAMES, &resolved)?.and_warn(warnings))
 }
 
 /// Every text has a reference, so a search for a wrong one would say that nobody did anything. This refuses a text that
@@ -412,7 +391,7 @@ async fn search_mount(context: &Context<'_>, mount: &Arc<Mount>, search: &mut Re
 async fn resolve_tokens(
     context: &Context<'_>,
     mut hashes: BTreeSet<String>,
-) -> Result<BTreeMap<String, Option<ResolvedToken>>, Refusal> {
+) -> Result<BTreeMap<String, ResolvedToken>, Refusal> {
     let mut found = BTreeMap::new();
     let mut tokens = walk::all(context.worker);
     while !hashes.is_empty()
@@ -420,7 +399,7 @@ async fn resolve_tokens(
     {
         let name = TokenAuditId::of(&token.accessor).hex;
         if hashes.remove(&name) {
-            found.insert(name, Some(ResolvedToken { accessor: token.accessor, display_name: token.display_name }));
+            found.insert(name, ResolvedToken { accessor: token.accessor, display_name: token.display_name });
         }
     }
     Ok(found)

@@ -7,6 +7,7 @@
 mod own;
 
 use keyward_api::deadlines::{DueCredential, DueCredentials, warning_s};
+use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_api::verdict::Gap;
 use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::error::Refusal;
@@ -15,6 +16,7 @@ use keyward_core::identity::subjects::records::Alias;
 use keyward_core::identity::subjects::rows::ALIASES;
 use keyward_core::identity::token::{Token, expired};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
 use keyward_core::rows::{Applied, RowWalk, decode};
 use keyward_core::runtime::app::App;
@@ -25,10 +27,8 @@ use keyward_model::text::quoted;
 use keyward_model::{OrderBy as _, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_usage::{Callers, Query, Subject, Subjects};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use parking_lot::{Mutex, MutexGuard};
-use serde_json::json;
 
 /// The seconds for which the metrics reuse a result, since a search reads all tokens and secret ids.
 const REUSE_S: u64 = 600;
@@ -51,10 +51,8 @@ const AS_ADMINISTRATOR: &str = "keyward doctor    # as an administrator";
 /// The endpoint, below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.deadlines",
-    pattern: "deadlines",
-    fields: &[Field::bool("quick").help("A large installation may reuse a recent search that found nothing.")],
     handler: Handler::Async(|context, _| Box::pin(read(context))),
-    ..SYS_READ
+    ..SYS_READ.serving(&LIST_DEADLINES)
 }];
 
 /// Items of one kind, and the right that lists their names elsewhere.
@@ -114,7 +112,7 @@ fn is_large(worker: &Worker) -> bool {
 }
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let survey_age_s = if context.params.flag("quick")? { reusable_age_s(context.worker) } else { None };
+    let survey_age_s = if context.input(&LIST_DEADLINES)?.quick { reusable_age_s(context.worker) } else { None };
     let groups = if survey_age_s.is_some() { Vec::new() } else { search(context.worker).await? };
 
     let mut due = Vec::new();
@@ -143,7 +141,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let now_s = (!due.is_empty()).then(|| context.worker.app.barrier.effective_now().seconds());
     let has_outdated_access = survey_age_s.is_none() && keyward_team::has_outdated_access(context).await?;
     let found = DueCredentials { due, unknown, now_s, rotations, stopped_schedules, survey_age_s, has_outdated_access };
-    Ok(ApiResponse::data(&json!(found)))
+    respond(&LIST_DEADLINES, &found)
 }
 
 /// The age of the last search, if a quick request need not repeat it.

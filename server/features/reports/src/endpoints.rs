@@ -1,5 +1,6 @@
 //! `sys/reports/<name>`. Any valid token may ask, unless a policy has `deny` on the route.
 
+use keyward_api::routes::reports as routes;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
 use keyward_core::metrics::RouteFamily;
@@ -10,17 +11,15 @@ use keyward_policy::Operation;
 use keyward_usage::Subject;
 use keyward_wire::response::ApiResponse;
 
-use crate::input::{GroupBy, Input, Kind};
+use crate::input::{GroupBy, Input, Kind, Request, refuse_blanks};
 use crate::selection::Selection;
 use crate::turns::Turns;
 use crate::{ages, break_glass, certificates, denied, exposure, pages, reads, unread};
 
 macro_rules! endpoint {
-    ($name:literal, $kind:ident) => {
+    ($name:literal, $kind:ident, $route:ident) => {
         Endpoint {
             name: concat!("sys.reports.", $name),
-            pattern: concat!("reports/", $name),
-            fields: Kind::$kind.fields(),
             scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
             family: Some(RouteFamily::Reports),
             guard: Guard::Authenticated,
@@ -29,34 +28,46 @@ macro_rules! endpoint {
                 object: Some(concat!("report ", $name)),
                 ..AuditSpec::new(EventKind::SysRead, "read_metadata", "system")
             },
-            handler: Handler::Async(|context, _| Box::pin(respond(context, $name, Kind::$kind))),
-            ..Endpoint::READ
+            handler: Handler::Async(|context, _| {
+                Box::pin(respond(context, $name, Kind::$kind, |context| {
+                    context.input(&routes::$route).map(Request::from)
+                }))
+            }),
+            ..Endpoint::READ.serving(&routes::$route)
         }
     };
 }
 
 /// The endpoints below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[
-    endpoint!("reads", Reads),
-    endpoint!("denied", Denied),
-    endpoint!("unread", Unread),
-    endpoint!("stale", Stale),
-    endpoint!("unowned", Unowned),
-    endpoint!("rotations", Rotations),
-    endpoint!("exposure", Exposure),
-    endpoint!("controls", Controls),
-    endpoint!("break-glass", BreakGlass),
-    endpoint!("certificates", Certificates),
+    endpoint!("reads", Reads, REPORT_READS),
+    endpoint!("denied", Denied, REPORT_DENIED),
+    endpoint!("unread", Unread, REPORT_UNREAD),
+    endpoint!("stale", Stale, REPORT_STALE),
+    endpoint!("unowned", Unowned, REPORT_UNOWNED),
+    endpoint!("rotations", Rotations, REPORT_ROTATIONS),
+    endpoint!("exposure", Exposure, REPORT_EXPOSURE),
+    endpoint!("controls", Controls, REPORT_CONTROLS),
+    endpoint!("break-glass", BreakGlass, REPORT_BREAK_GLASS),
+    endpoint!("certificates", Certificates, REPORT_CERTIFICATES),
 ];
 
-async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Result<ApiResponse, Refusal> {
+/// Pages are spliced from rows that are JSON already, so this does not serialize a `Report`.
+async fn respond(
+    context: &Context<'_>,
+    name: &'static str,
+    kind: Kind,
+    read_request: fn(&Context<'_>) -> Result<Request, Refusal>,
+) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
     let session = context.authorizer()?.session();
     if context.rights()?.is_denied(Operation::Read, &context.request.path) {
         return Err(Refusal::Denied);
     }
 
-    let input = Input::read(context.params, kind, worker.app.barrier.now())?;
+    let request = read_request(context)?;
+    refuse_blanks(context.params)?;
+    let input = Input::read(request, kind, worker.app.barrier.now())?;
     let route = &context.request.path;
     let selection =
         Selection::new(context.authorizer()?, route, input.since, input.prefix.as_deref(), input.owner.as_deref())?;

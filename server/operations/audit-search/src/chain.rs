@@ -4,19 +4,23 @@ use std::io;
 use std::path::Path;
 
 use futures_util::future::join_all;
+use keyward_api::audit::chain::{ChainCheck, ChainFinding, Chains, MemberChain, RecordPosition};
+use keyward_api::audit::search::{Cause, MissingMember};
+use keyward_api::routes::audit::CHECK_AUDIT_CHAINS;
 use keyward_audit::segment::Content;
 use keyward_audit::verify::{Expected, Head, Range, verify_dump};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::filter::{Filter, Prefilter};
-use crate::members::{self, Cause};
+use crate::members;
 use crate::scan::lines_before;
 
 /// The end of the newest file that is checked.
@@ -38,22 +42,7 @@ struct Chain {
     /// The last checkpoint among the checked records.
     checkpoint: Option<RecordPosition>,
     /// `None` if the newest file has no record yet.
-    checked: Option<Checked>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct RecordPosition {
-    seq: u64,
-    ts: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Checked {
-    first: u64,
-    last: u64,
-    first_ts: Option<String>,
-    ok: bool,
-    findings: Vec<Value>,
+    checked: Option<ChainCheck>,
 }
 
 pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -67,14 +56,14 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let mut missing = Vec::new();
     for (name, result) in join_all(checks).await {
         match result {
-            Ok(Chain { stream, head, checkpoint, checked }) => chains.push(
-                json!({ "name": name, "stream": stream, "head": head, "checkpoint": checkpoint, "checked": checked }),
-            ),
-            Err(cause) => missing.push(json!({ "name": name, "cause": cause })),
+            Ok(Chain { stream, head, checkpoint, checked }) => {
+                chains.push(MemberChain { name, stream, head, checkpoint, checked });
+            }
+            Err(cause) => missing.push(MissingMember { name: Some(name), cause }),
         }
     }
 
-    Ok(ApiResponse::data(&json!({ "members": chains, "missing": missing })))
+    declared::respond(&CHECK_AUDIT_CHAINS, &Chains { members: chains, missing })
 }
 
 async fn check_own(worker: &Worker) -> Result<Chain, Cause> {
@@ -111,8 +100,12 @@ fn check(head: Head, last: u64, path: &Path, end: u64) -> io::Result<Chain> {
     let stream = report.streams.first().ok_or_else(|| io::Error::other("the newest file has no record"))?;
     // A dump may have these, an audit file may not.
     let has_extra_lines = report.dump.as_ref().is_some_and(|dump| dump.skipped + dump.duplicates > 0);
-    let findings = stream.errors.iter().take(CHAIN_FINDINGS_MAX).map(|it| json!({ "seq": it.seq, "kind": it.kind }));
-    chain.checked = Some(Checked {
+    let findings = stream
+        .errors
+        .iter()
+        .take(CHAIN_FINDINGS_MAX)
+        .map(|it| ChainFinding { seq: it.seq, kind: json!(it.kind).as_str().unwrap_or_default().to_owned() });
+    chain.checked = Some(ChainCheck {
         first: stream.first,
         last: stream.last,
         first_ts: stream.first_ts.clone(),

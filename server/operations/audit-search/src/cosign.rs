@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keyward_api::audit::Proofs;
+use keyward_api::audit::search::Cause;
 use keyward_audit::Journal;
 use keyward_audit::tlog::{Note, Progress, TreeId, TrustedKey, WitnessResponse};
 use keyward_core::runtime::job::{Job, Stop};
@@ -19,7 +20,7 @@ use keyward_peers::rows;
 use tokio::sync::Mutex;
 
 use crate::health::TreeHealth;
-use crate::members::{self, Cause};
+use crate::members;
 
 /// Time between two looks at the stream.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);

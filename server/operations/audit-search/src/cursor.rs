@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_api::audit::search::Cause;
 use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::members::Cause;
 use crate::scan::Position;
 
 /// The longest cursor, in bytes.

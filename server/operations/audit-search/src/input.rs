@@ -1,5 +1,6 @@
 //! The parameters of a search. An unknown or blank one is an error, since it would silently widen the search.
 
+use keyward_api::audit::search::{PAGE_RECORDS_MAX, SearchRequest};
 use keyward_core::audit::origins::OriginRef;
 use keyward_core::audit::references::without_name;
 use keyward_core::audit::token_name::TokenAuditId;
@@ -7,37 +8,12 @@ use keyward_core::error::Refusal;
 use keyward_core::request::input::time_or_age;
 use keyward_model::Timestamp;
 use keyward_model::text::pasted;
-use keyward_wire::fields::{Field, Params};
 
 use crate::cursor::Cursor;
 use crate::filter::Filter;
 
-pub(crate) const FIELDS: &[Field] = &[
-    Field::texts("refs"),
-    Field::text("accessor"),
-    Field::text("token_hash"),
-    Field::text("subject"),
-    Field::text("request_id"),
-    Field::texts("origins"),
-    Field::bool("with_older"),
-    Field::bool("archived"),
-    Field::bool("either"),
-    Field::texts("except"),
-    Field::texts("actions"),
-    Field::text("event"),
-    Field::bool("denied"),
-    Field::bool("rights"),
-    Field::texts("subjects"),
-    Field::bool("skip_status"),
-    Field::text("since"),
-    Field::text("until"),
-    Field::int("limit"),
-    Field::text("after"),
-    Field::NO_OTHERS,
-];
 /// The records of a page without `limit`.
 const PAGE_RECORDS_DEFAULT: usize = 100;
-const PAGE_RECORDS_MAX: usize = 500;
 // With these limits a query fits into a call to another member.
 const SEARCH_REFS_MAX: usize = 64;
 const SEARCH_ACTIONS_MAX: usize = 8;
@@ -51,56 +27,56 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn read(params: &Params<'_>, now: Timestamp) -> Result<Self, Refusal> {
-        let one = |name: &str, bytes_max: usize| -> Result<Option<String>, Refusal> {
-            params.string(name)?.map(|text| word(name, &text, bytes_max)).transpose()
+    pub(crate) fn read(request: SearchRequest, now: Timestamp) -> Result<Self, Refusal> {
+        let one = |name: &str, text: Option<String>, bytes_max: usize| -> Result<Option<String>, Refusal> {
+            text.map(|text| word(name, &text, bytes_max)).transpose()
         };
-        let list = |name: &str, count_max: usize| -> Result<Vec<String>, Refusal> {
-            let Some(texts) = params.strings(name)? else { return Ok(Vec::new()) };
+        let list = |name: &str, texts: Option<Vec<String>>, count_max: usize| -> Result<Vec<String>, Refusal> {
+            let Some(texts) = texts else { return Ok(Vec::new()) };
             if !(1..=count_max).contains(&texts.len()) {
                 return Err(Refusal::malformed(format!("`{name}` must have 1 to {count_max} items")));
             }
             texts.iter().map(|text| word(name, without_name(text), WORD_BYTES_MAX)).collect()
         };
-        let flag = |name: &str| params.bool(name).map(Option::unwrap_or_default);
-        let time = |name: &str| -> Result<Option<Timestamp>, Refusal> {
-            params.string(name)?.map(|text| time_or_age(name, pasted(&text), now)).transpose()
+        let time = |name: &str, text: Option<String>| -> Result<Option<Timestamp>, Refusal> {
+            text.map(|text| time_or_age(name, pasted(&text), now)).transpose()
         };
 
-        let refs = list("refs", SEARCH_REFS_MAX)?;
+        let refs = list("refs", request.refs, SEARCH_REFS_MAX)?;
         if refs.iter().any(|reference| !reference.starts_with("rr1.")) {
             return Err(Refusal::malformed("`refs` takes references (rr1.…): `audit/resolve` returns those of a path"));
         }
 
         let origins: Option<Vec<_>> =
-            list("origins", SEARCH_REFS_MAX)?.iter().map(|text| OriginRef::parse(text)).collect();
+            list("origins", request.origins, SEARCH_REFS_MAX)?.iter().map(|text| OriginRef::parse(text)).collect();
         let origins =
             origins.ok_or_else(|| Refusal::malformed("`origins` takes entries of a record's `auth.origins`"))?;
-        let except = list("except", SEARCH_REFS_MAX)?;
-        let subjects = list("subjects", SEARCH_REFS_MAX)?;
+        let except = list("except", request.except, SEARCH_REFS_MAX)?;
+        let subjects = list("subjects", request.subjects, SEARCH_REFS_MAX)?;
         if refs.len() + origins.len() + except.len() + subjects.len() > SEARCH_REFS_MAX {
             return Err(Refusal::malformed(format!(
                 "`subjects`, `refs`, `origins` and `except` may have {SEARCH_REFS_MAX} items together"
             )));
         }
 
-        let token_hash = match (one("accessor", SUBJECT_BYTES_MAX)?, one("token_hash", WORD_BYTES_MAX)?) {
+        let accessor = one("accessor", request.accessor, SUBJECT_BYTES_MAX)?;
+        let token_hash = match (accessor, one("token_hash", request.token_hash, WORD_BYTES_MAX)?) {
             (Some(_), Some(_)) => return Err(Refusal::malformed("specify only one of `accessor` and `token_hash`")),
             (Some(accessor), None) => Some(TokenAuditId::of(keyward_core::pipeline::names::accessor(&accessor)).hex),
             (None, hash) => hash,
         };
 
         let invalid = || Refusal::malformed("`after` must be the `next` of the previous page");
-        let after = params.string("after")?.map(|text| Cursor::decode(&text).ok_or_else(invalid)).transpose()?;
+        let after = request.after.map(|text| Cursor::decode(&text).ok_or_else(invalid)).transpose()?;
         let (since, until) = match &after {
             Some(cursor) => cursor.period,
-            None => (time("since")?, time("until")?),
+            None => (time("since", request.since)?, time("until", request.until)?),
         };
         if since.zip(until).is_some_and(|(since, until)| since >= until) {
             return Err(Refusal::malformed("`since` must be before `until`"));
         }
 
-        let limit = params.int("limit")?.map_or(Some(PAGE_RECORDS_DEFAULT), |limit| usize::try_from(limit).ok());
+        let limit = Some(request.limit.unwrap_or(PAGE_RECORDS_DEFAULT));
         let limit = limit.filter(|limit| (1..=PAGE_RECORDS_MAX).contains(limit));
         let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_RECORDS_MAX}")))?;
 
@@ -109,18 +85,21 @@ impl Input {
             refs,
             token_hash,
             origins,
-            with_older: flag("with_older")?,
-            archived: flag("archived")?,
-            either: flag("either")?,
+            with_older: request.with_older,
+            archived: request.archived,
+            either: request.either,
             except,
             subjects,
-            rights: flag("rights")?,
-            subject: one("subject", SUBJECT_BYTES_MAX)?,
-            request_id: one("request_id", WORD_BYTES_MAX)?,
-            actions: list("actions", SEARCH_ACTIONS_MAX)?.iter().map(|action| action.to_ascii_lowercase()).collect(),
-            event: one("event", WORD_BYTES_MAX)?.map(|event| event.to_ascii_uppercase()),
-            denied: flag("denied")?,
-            skip_status: flag("skip_status")?,
+            rights: request.rights,
+            subject: one("subject", request.subject, SUBJECT_BYTES_MAX)?,
+            request_id: one("request_id", request.request_id, WORD_BYTES_MAX)?,
+            actions: list("actions", request.actions, SEARCH_ACTIONS_MAX)?
+                .iter()
+                .map(|action| action.to_ascii_lowercase())
+                .collect(),
+            event: one("event", request.event, WORD_BYTES_MAX)?.map(|event| event.to_ascii_uppercase()),
+            denied: request.denied,
+            skip_status: request.skip_status,
             since,
             until,
         };

@@ -28,11 +28,11 @@ mod proofs;
 mod scan;
 mod search;
 
+use keyward_api::routes::audit::{CHECK_AUDIT_CHAINS, PROVE_AUDIT_RECORDS, SEARCH_AUDIT, SIGN_AUDIT_CHECKPOINTS};
 use keyward_core::identity::scopes::Scope::AuditRead;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, SYS_READ, ScopeRule};
 use keyward_model::event::EventKind;
-use keyward_wire::fields::Field;
 
 pub use self::chain::CHAIN;
 pub use self::cosign::{COSIGN, JOB};
@@ -49,30 +49,23 @@ pub static ENDPOINTS: &[Endpoint] = &[
     // Like `audit/resolve` it needs `update`, so that a policy that reads all of `sys/` does not show who did what.
     Endpoint {
         name: "audit.search",
-        pattern: "audit-search",
-        fields: input::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(search::respond(context))),
-        ..reading("audit search", SYS_QUERY)
+        ..reading("audit search", SYS_QUERY.serving(&SEARCH_AUDIT))
     },
     Endpoint {
         name: "audit.chain",
-        pattern: "audit-chain",
         handler: Handler::Async(|context, _| Box::pin(chain::respond(context))),
-        ..reading("audit chain", SYS_READ)
+        ..reading("audit chain", SYS_READ.serving(&CHECK_AUDIT_CHAINS))
     },
     Endpoint {
         name: "audit.proofs",
-        pattern: "audit-proofs",
-        fields: &[Field::texts("records"), Field::text("stream"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(proofs::prove(context))),
-        ..reading("audit proof", SYS_QUERY)
+        ..reading("audit proof", SYS_QUERY.serving(&PROVE_AUDIT_RECORDS))
     },
     Endpoint {
         name: "audit.checkpoints",
-        pattern: "audit-checkpoints",
-        fields: &[Field::text("extends"), Field::text("stream"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(proofs::checkpoints(context))),
-        ..reading("audit checkpoint", SYS_QUERY)
+        ..reading("audit checkpoint", SYS_QUERY.serving(&SIGN_AUDIT_CHECKPOINTS))
     },
 ];
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use keyward_api::audit::search::Cause;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, NodeCall};
@@ -10,8 +11,8 @@ use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_peers::rows;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 /// Searches and checks that a node runs at a time.
@@ -22,25 +23,6 @@ const AUDIT_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const AUDIT_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-
-/// The reason why the records of a member are missing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Cause {
-    NoAnswer,
-    Busy,
-    Unreadable,
-}
-
-impl Cause {
-    pub(crate) const fn phrase(self) -> &'static str {
-        match self {
-            Self::NoAnswer => "it does not answer",
-            Self::Busy => "it is busy",
-            Self::Unreadable => "it cannot use its audit files",
-        }
-    }
-}
 
 /// The numbers and names of all members.
 pub(crate) fn all(worker: &Worker) -> Result<Vec<(u64, String)>, Refusal> {

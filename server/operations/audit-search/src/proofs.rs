@@ -8,10 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use keyward_api::audit::search::Cause;
 use keyward_api::audit::{PROOF_RECORDS_MAX, Proofs};
+use keyward_api::routes::audit::{PROVE_AUDIT_RECORDS, SIGN_AUDIT_CHECKPOINTS};
 use keyward_audit::tlog::{self, Checkpoint, Document, Record, TreeId};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::Ulid;
@@ -19,12 +22,12 @@ use keyward_model::text::pasted;
 use keyward_peers::rows;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cosign::{self, with_journal};
 use crate::filter::{Filter, time_of};
 use crate::input::word;
-use crate::members::{self, Cause};
+use crate::members;
 
 /// The time after which a member opens no further file for one request.
 const FIND_TIME_MAX: Duration = Duration::from_secs(3);
@@ -49,18 +52,20 @@ struct Query {
 }
 
 pub(crate) async fn prove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut query = read_query(context)?;
-    query.records = context.params.strings("records")?.iter().flatten().map(|id| pasted(id).to_owned()).collect();
+    let request = context.input(&PROVE_AUDIT_RECORDS)?;
+    let mut query = read_query(context, request.stream)?;
+    query.records = request.records.iter().map(|id| pasted(id).to_owned()).collect();
     if !(1..=PROOF_RECORDS_MAX).contains(&query.records.len()) || query.records.iter().any(|id| ulid(id).is_none()) {
         let message = format!("`records` must have 1 to {PROOF_RECORDS_MAX} ids of audit records (ae_…)");
         return Err(Refusal::malformed(message));
     }
-    gather(context.worker, &query).await
+    respond(&PROVE_AUDIT_RECORDS, &gather(context.worker, &query).await?)
 }
 
 pub(crate) async fn checkpoints(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut query = read_query(context)?;
-    if let Some(text) = context.params.string("extends")? {
+    let request = context.input(&SIGN_AUDIT_CHECKPOINTS)?;
+    let mut query = read_query(context, request.stream)?;
+    if let Some(text) = request.extends {
         let document = Document::parse(&format!("{}\n", text.trim_end()));
         let earlier = document.map_err(|error| Refusal::malformed(format!("`extends`: {error}")))?.note.checkpoint;
         if query.stream.as_ref().is_some_and(|stream| *stream != earlier.tree.stream) {
@@ -68,11 +73,11 @@ pub(crate) async fn checkpoints(context: &Context<'_>) -> Result<ApiResponse, Re
         }
         (query.extends, query.stream) = (Some(earlier.to_string()), Some(earlier.tree.stream));
     }
-    gather(context.worker, &query).await
+    respond(&SIGN_AUDIT_CHECKPOINTS, &gather(context.worker, &query).await?)
 }
 
-fn read_query(context: &Context<'_>) -> Result<Query, Refusal> {
-    let stream = context.params.string("stream")?.map(|text| word("stream", &text, 64)).transpose()?;
+fn read_query(context: &Context<'_>, stream: Option<String>) -> Result<Query, Refusal> {
+    let stream = stream.map(|text| word("stream", &text, 64)).transpose()?;
     let mut scope = Filter::default();
     scope.limit_to_tenant(context.worker)?;
     Ok(Query { stream, records: Vec::new(), scope, extends: None })
@@ -82,7 +87,7 @@ fn ulid(id: &str) -> Option<Ulid> {
     Ulid::parse(id.strip_prefix("ae_")?)
 }
 
-async fn gather(worker: &Worker, query: &Query) -> Result<ApiResponse, Refusal> {
+async fn gather(worker: &Worker, query: &Query) -> Result<Proofs, Refusal> {
     let cluster = &worker.app.cluster;
     let mut members = members::all(worker)?;
     if let Some(node) = query.stream.as_deref().map(tlog::node_of) {
@@ -122,7 +127,7 @@ async fn gather(worker: &Worker, query: &Query) -> Result<ApiResponse, Refusal> 
         list.dedup();
     }
 
-    Ok(ApiResponse::data(&json!(all)))
+    Ok(all)
 }
 
 async fn answer_member(worker: &Worker, body: Bytes) -> NodeResponse {

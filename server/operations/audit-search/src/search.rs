@@ -5,22 +5,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use keyward_api::audit::search::{Beginning, Cause, Damage, Hit, MissingMember, Page};
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_core::audit::skipped;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_peers::rows;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use crate::archive::{self, ARCHIVE_TIME_MAX};
 use crate::cursor::Cursor;
 use crate::files::Files;
 use crate::input::Input;
-use crate::members::{self, AUDIT_ANSWER_TIMEOUT, Cause};
+use crate::members::{self, AUDIT_ANSWER_TIMEOUT};
 use crate::merge::merge;
 use crate::scan::{Answer, Query, scan};
 
@@ -33,13 +35,13 @@ pub const SEARCH: NodeCall =
 
 pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker: &Worker = context.worker;
-    let Input { mut filter, limit, after } = Input::read(context.params, worker.app.barrier.now())?;
+    let Input { mut filter, limit, after } = Input::read(context.input(&SEARCH_AUDIT)?, worker.app.barrier.now())?;
     filter.limit_to_tenant(worker)?;
     context.update_audit(|audit| audit.resource_ref = filter.refs.first().cloned());
     let is_first_page = after.is_none();
     let mut cursor = after.unwrap_or_default();
     let members = members::all(worker)?;
-    let name = |member: u64| members.iter().find(|(number, _)| *number == member).map(|(_, name)| name);
+    let name = |member: u64| members.iter().find(|(number, _)| *number == member).map(|(_, name)| name.clone());
     // A member that was removed since the previous page had records left.
     let gone = cursor.positions.keys().filter(|member| name(**member).is_none());
     cursor.missing.extend(gone.map(|member| (*member, Cause::NoAnswer)));
@@ -68,9 +70,9 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
             Ok(answer) => {
                 older = older.max(answer.older);
                 if answer.damaged > 0 {
-                    damaged.push(json!({ "name": name(member), "lines": answer.damaged }));
+                    damaged.push(Damage { name: name(member), lines: answer.damaged });
                 }
-                beginnings.extend(answer.begins.map(|time| json!({ "name": name(member), "time": time.rfc3339() })));
+                beginnings.extend(answer.begins.map(|time| Beginning { name: name(member), time: time.rfc3339() }));
                 answers.push((member, answer));
             }
             Err(cause) => {
@@ -83,31 +85,32 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let lost = lost.filter(|until| cursor.missing.is_empty() && filter.since <= Some(*until));
     let archive_failed = answers.iter().any(|(_, answer)| answer.archive_failed);
     let page = merge(answers, limit, cursor.writes);
-    let missing = cursor.missing.iter().map(|(member, cause)| json!({ "name": name(*member), "cause": cause }));
+    let missing = cursor.missing.iter().map(|(member, cause)| MissingMember { name: name(*member), cause: *cause });
     let missing: Vec<_> = missing.collect();
     let period = (filter.since, filter.until);
     let next = Cursor { period, positions: page.positions, missing: cursor.missing, writes: page.writes };
     let next = (!next.positions.is_empty()).then(|| next.encode()).transpose();
 
-    let records = page.records.into_iter().map(|(member, record)| json!({ "member": name(member), "record": record }));
+    let records = page.records.into_iter().map(|(member, record)| Hit { member: name(member), record });
 
     // A removed member took its files with it.
     let removed = rows::last_removal(worker.reader())?.filter(|time| filter.since.is_none_or(|since| since < *time));
     let restored = Restored::load(worker.reader())?.map(|it| it.at).filter(|time| filter.since < Some(*time));
 
-    Ok(ApiResponse::data(&json!({
-        "records": records.collect::<Vec<_>>(),
-        "next": next.map_err(Refusal::internal)?,
-        "reached": page.reached.map(Timestamp::rfc3339),
-        "missing": missing,
-        "damaged": damaged,
-        "beginnings": beginnings,
-        "archive_failed": archive_failed,
-        "older": older.filter(|_| filter.with_older).map(Timestamp::rfc3339),
-        "writes_lost_until": lost.map(Timestamp::rfc3339),
-        "member_removed": removed.map(Timestamp::rfc3339),
-        "restored": restored.map(Timestamp::rfc3339),
-    })))
+    let found = Page {
+        records: records.collect(),
+        next: next.map_err(Refusal::internal)?,
+        reached: page.reached.map(Timestamp::rfc3339),
+        missing,
+        damaged,
+        beginnings,
+        archive_failed,
+        older: older.filter(|_| filter.with_older).map(Timestamp::rfc3339),
+        writes_lost_until: lost.map(Timestamp::rfc3339),
+        member_removed: removed.map(Timestamp::rfc3339),
+        restored: restored.map(Timestamp::rfc3339),
+    };
+    declared::respond(&SEARCH_AUDIT, &found)
 }
 
 async fn ask(worker: &Worker, member: u64, query: Query) -> Result<Answer, Cause> {

@@ -3,16 +3,19 @@
 use std::io;
 use std::path::Path;
 
+use keyward_api::audit::Records;
+use keyward_api::routes::audit::LIST_AUDIT_RECORDS;
 use keyward_audit::follow::{Follower, Next};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::AuditRead;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, SYS_READ, ScopeRule};
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Records in a response, unless the request says otherwise.
 const RECORDS_DEFAULT: u64 = 100;
@@ -23,14 +26,13 @@ const RECORDS_MAX: u64 = 1000;
 pub static RECORDS: Engine = Engine {
     kind: "audit-records",
     family: RouteFamily::Audit,
-    mount_point: MountPoint::Fixed("audit/records"),
+    mount_point: MountPoint::Fixed(LIST_AUDIT_RECORDS.declaration.path),
     endpoints: &[&[Endpoint {
         name: "audit.records",
-        pattern: "",
         scopes: ScopeRule::AnyOf(&[AuditRead]),
         audit: AuditSpec::new(EventKind::SysRead, "audit_read", "system"),
         handler: Handler::Async(|context, _| Box::pin(newest(context))),
-        ..SYS_READ
+        ..SYS_READ.serving_below(2, &LIST_AUDIT_RECORDS)
     }]],
     ..Engine::SECRETS
 };
@@ -41,7 +43,7 @@ async fn newest(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::Absent);
     }
 
-    let limit = context.params.int("limit")?.map_or(Some(RECORDS_DEFAULT), |limit| u64::try_from(limit).ok());
+    let limit = Some(context.input(&LIST_AUDIT_RECORDS)?.limit.map_or(RECORDS_DEFAULT, u64::from));
     let limit = limit.filter(|limit| (1..=RECORDS_MAX).contains(limit));
     let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be a number from 1 to {RECORDS_MAX}")))?;
     let dir = app.config.data.join("audit");
@@ -50,7 +52,7 @@ async fn newest(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let records = tokio::task::spawn_blocking(move || read(&dir, &stream, last, limit)).await;
     let records = records.map_err(io::Error::other).and_then(|records| records);
     let records = records.map_err(|error| Refusal::internal(format!("cannot read the audit files: {error}")))?;
-    Ok(ApiResponse::data(&json!({ "records": records })))
+    respond(&LIST_AUDIT_RECORDS, &Records { records })
 }
 
 /// Reads up to `limit` records, from `last` backwards.

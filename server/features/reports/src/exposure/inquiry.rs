@@ -20,7 +20,7 @@ use crate::output::Head;
 use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
 
-const ROUTE: &str = "sys/reports/exposure";
+const ROUTE: &str = keyward_api::routes::reports::REPORT_EXPOSURE.declaration.path;
 /// Seconds for which a node that lags, or whose clock is ahead, may serve a principal after its block.
 const BLOCK_DELAY_S: i64 = 3600;
 /// Seconds by which the clock that dated a version may be ahead of the one that counted its read.
