@@ -10,9 +10,7 @@ use std::path::Path;
 use keyward_sdk::{Authority, Fault, Refusal, Unreachable, describe_io, is_loopback};
 use keyward_server::boot::BootError;
 
-pub(crate) use self::refusal::{
-    CLUSTER_ONLY, additions, is_ended_login, is_forbidden, lacks_mount, lower, server_hints,
-};
+pub(crate) use self::refusal::{additions, is_ended_login, is_forbidden, lacks_mount, lower, server_hints};
 
 /// Exit code of a server whose node was removed. `deploy/deb/keyward.service` does not restart after it.
 const EXIT_REMOVED: u8 = 3;

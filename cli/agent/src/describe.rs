@@ -1,6 +1,6 @@
 //! Formats errors as single log lines.
 
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_model::text::printable;
 use keyward_sdk::Error;
 
@@ -16,7 +16,7 @@ pub(crate) fn cause(explain: Explain, error: &Error) -> String {
     match error {
         // The command line's own hints for these are meant for a user at a terminal.
         Error::Refused(refusal) => {
-            let binding = refusal.mentions(texts::NEEDS_BINDING).then(|| BIND_HINT.to_owned());
+            let binding = refusal.is(Code::NEEDS_BOUND_TOKEN).then(|| BIND_HINT.to_owned());
             let hint = binding.or_else(|| refusal.login_hint()).or_else(|| refusal.details.hint.clone());
             collapse_whitespace(&hint.map_or_else(|| refusal.to_string(), |hint| format!("{refusal}; {hint}")))
         }
@@ -44,7 +44,7 @@ fn collapse_whitespace(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use keyward_sdk::{Refusal, TokenSent};
+    use keyward_sdk::{ErrorDetails, Refusal, TokenSent};
 
     use super::*;
 
@@ -57,7 +57,7 @@ mod tests {
             errors: vec!["a secret of this class needs a token that is bound to a key".to_owned()],
             token: TokenSent::Yes(None),
             location: None,
-            details: Box::default(),
+            details: Box::new(ErrorDetails { codes: Code::NEEDS_BOUND_TOKEN.into(), ..ErrorDetails::default() }),
         });
         let text = cause(line, &error);
         assert!(text.contains("bound to a key; set `bind_token = true`"), "{text}");

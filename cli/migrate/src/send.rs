@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
+use keyward_api::error::Code;
 use keyward_api::import::{
     Batch, BatchResult, BeginRequest, Hidden, Item, ItemResult, Names, NamesRequest, Outcome, SourceStatus, content,
 };
-use keyward_api::texts;
 use keyward_model::Id;
 use keyward_model::secret_uri::covers;
 use keyward_sdk::{Client, Error as ClientError, Response};
@@ -252,7 +252,7 @@ impl<'a> Sender<'a> {
                 all(Outcome::Refused, Some(format!("{} is not here", scope.path)))
             }
             Err(Error::Client(ClientError::Refused(refusal)))
-                if refusal.status == 413 || refusal.errors.iter().any(|error| error.contains(texts::TOO_COMPLEX)) =>
+                if refusal.status == 413 || refusal.is(Code::BODY_TOO_COMPLEX) =>
             {
                 if count == 1 {
                     return all(Outcome::Refused, Some("it is larger than the server's limits allow".into()));

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use keyward_api::error::Code;
 use keyward_api::kv::Aliases;
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::{parse, texts};
+use keyward_api::parse;
 use keyward_model::OrderBy as _;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Refusal};
@@ -171,7 +172,7 @@ fn aliases(body: &Value) -> Result<BTreeMap<String, u64>, CliError> {
 }
 
 fn explain_race(error: CliError, name: &str, alias: &str, expected: Option<u64>) -> CliError {
-    let moved = |refusal: &Refusal| refusal.mentions(texts::ALIAS_MISMATCH);
+    let moved = |refusal: &Refusal| refusal.is(Code::ALIAS_CAS_MISMATCH);
     match error {
         CliError::Refused(refusal) if moved(&refusal) => {
             let expected = expected.map_or_else(|| "that it does not exist".to_owned(), |v| format!("version {v}"));

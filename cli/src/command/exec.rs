@@ -6,6 +6,7 @@ mod options;
 mod show;
 
 use clap::Subcommand;
+use keyward_api::error::Code;
 use keyward_api::execute::{Answer, DryRun};
 use keyward_sdk::Fault;
 
@@ -71,13 +72,10 @@ fn explain(error: CliError) -> CliError {
         }
         other => return other,
     };
-    let code = refusal.details.code.clone().unwrap_or_default();
-    if !code.starts_with("EGRESS_") {
-        return CliError::Refused(refusal);
-    }
+    let Some(code) = refusal.code().filter(|code| code.is_about_egress()) else { return CliError::Refused(refusal) };
 
     let mut hints = server_hints(&refusal);
-    if code == "EGRESS_NOT_ALLOWED" {
+    if code == Code::EGRESS_NOT_ALLOWED {
         hints.push("see the rules: `keyward egress list SECRET`".into());
     }
     CliError::Absent(format!("{} ({code})", lower(&refusal.errors.join("; "))), Some(hints.join("\n")))

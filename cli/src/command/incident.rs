@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use keyward_api::Hidden;
-use keyward_api::incidents::{
-    self as api, Action, ID_PREFIX, Incident, ItemState, NOT_ROTATED, Page, RowKind, SEARCH_GOES_ON, Step,
-};
+use keyward_api::error::Warning;
+use keyward_api::incidents::{self as api, Action, ID_PREFIX, Incident, ItemState, Page, RowKind, Step};
 use keyward_model::text::pasted;
 use keyward_sdk::{Client, Response};
 use serde::de::DeserializeOwned;
@@ -243,7 +242,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let body = Step { secrets: generate.clone(), overlap: overlap.clone(), ..Step::default() };
             let incident = step(session, target, "rotate", &body)?;
             // A row whose rotation did not start still offers one, unless it had to be named.
-            let has_failed = incident.warnings.iter().any(|text| text.contains(NOT_ROTATED));
+            let has_failed = incident.warnings.iter().any(|text| Warning::NotRotated.matches(text));
             exit_if(has_failed || incident.offers(Action::Rotate))
         }
         Command::Retry(target) => check_steps(&step(session, target, "retry", &Step::default())?),
@@ -402,9 +401,9 @@ struct Progress(HashSet<String>);
 impl Progress {
     /// Shows a new state. If there is none, a further request would not help.
     fn advances(&mut self, session: &mut Session, texts: &[String]) -> bool {
-        let Some((state, _)) = texts.iter().find_map(|text| text.split_once(SEARCH_GOES_ON)) else { return false };
-        session.output.hint(state.trim_end_matches([';', ' ']));
-        self.0.insert(state.to_owned())
+        let Some(warning) = texts.iter().find(|text| Warning::SearchGoesOn.matches(text)) else { return false };
+        session.output.hint(warning.rsplit_once(';').map_or(warning.as_str(), |(state, _)| state));
+        self.0.insert(warning.clone())
     }
 }
 

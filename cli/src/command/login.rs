@@ -14,8 +14,9 @@ mod store;
 
 use std::path::PathBuf;
 
+use keyward_api::error::Code;
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, Hidden, parse, texts};
+use keyward_api::{Envelope, Hidden, parse};
 use keyward_model::Secret;
 use keyward_model::text::{pasted, quoted};
 use keyward_sdk::Login;
@@ -326,7 +327,7 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
         Some(Login::NeedsCode(requirement)) => {
             second_factor::validate(&client, &requirement, &codes).map_err(|error| {
                 let is_blocked =
-                    matches!(&error, CliError::Refused(refusal) if refusal.mentions(texts::PERMISSION_DENIED));
+                    matches!(&error, CliError::Refused(refusal) if refusal.is_any(&[Code::ACCESS_DENIED, Code::CALLER_REJECTED, Code::DENIED_WITH_REASON]));
                 if is_blocked { failure::explain(&client.plain(), attempt, error) } else { error }
             })
         }

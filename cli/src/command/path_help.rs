@@ -1,7 +1,7 @@
 //! `path-help`: the server's help for an API path.
 
+use keyward_api::error::Code;
 use keyward_api::help::PathHelp;
-use keyward_api::texts;
 use keyward_sdk::{Error, Refusal};
 
 use super::Session;
@@ -51,6 +51,6 @@ pub(crate) fn run(session: &mut Session, path: &str) -> Result<(), CliError> {
 
 /// Whether the error may be caused by the `help` parameter rather than by the path or the caller.
 fn is_about_help(refusal: &Refusal) -> bool {
-    let no_mount = refusal.mentions(texts::NO_ROUTE);
+    let no_mount = refusal.is(Code::NO_ROUTE) && !refusal.is(Code::UNSUPPORTED_PATH);
     matches!(refusal.status, 400 | 404 | 405) && !no_mount
 }

@@ -8,8 +8,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use keyward_api::error::Code;
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::texts;
 use keyward_model::OsEntropy;
 use keyward_platform::SecretFile;
 use keyward_sdk::Client;
@@ -253,7 +253,7 @@ fn sign(client: &Client, path: &str, mut request: Value, arguments: &Arguments) 
     let send = |request: &Value| Ok::<_, CliError>(client.post(path, request)?.body);
     request["ttl"] = arguments.ttl.as_deref().or((!arguments.no_exec).then_some(LOGIN_TTL)).into();
     let response = match send(&request) {
-        Err(error) if arguments.ttl.is_none() && error.explain().contains(texts::TTL_TOO_LONG) => {
+        Err(CliError::Refused(refusal)) if arguments.ttl.is_none() && refusal.is(Code::TTL_TOO_LONG) => {
             request["ttl"] = Value::Null;
             send(&request)?
         }

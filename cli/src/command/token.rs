@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use keyward_api::Envelope;
+use keyward_api::error::{Code, Warning, ignored_parameters};
 use keyward_api::sdk::NO_ENTITY_HEADER;
-use keyward_api::{Envelope, texts};
 use keyward_sdk::{Error, Response};
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -189,9 +190,8 @@ fn create(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
 
     // Another server only warns of a parameter that it does not know, and its token has no such limit.
     let warnings = response.parse::<Envelope<IgnoredAny>>()?.warnings.unwrap_or_default();
-    let is_ignored = |name: &&str| {
-        !body[*name].is_null() && warnings.iter().any(|text| text.contains(texts::UNRECOGNIZED) && text.contains(*name))
-    };
+    let is_ignored =
+        |name: &&str| !body[*name].is_null() && warnings.iter().any(|text| ignored_parameters(text).contains(name));
     if let Some(name) = ["scopes", "bound_jkt", "bound_x5t"].into_iter().find(is_ignored) {
         let hint = "see the release of each node: `keyward operator members`".to_owned();
         return Err(CliError::Absent(
@@ -251,7 +251,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
         && !(arguments.accessor || session.output.has_vault_words() || session.global.is_dry_run())
         && !client.is_keyward().unwrap_or(true)
         && matches!(client.put("auth/token/lookup", &json!({ "token": text })),
-            Err(Error::Refused(refusal)) if refusal.mentions(texts::BAD_TOKEN));
+            Err(Error::Refused(refusal)) if refusal.is(Code::TOKEN_NOT_FOUND));
 
     let response = match (&text, arguments.mode) {
         (None, None) => send("revoke-self", json!({}))?,
@@ -305,7 +305,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
 
 fn was_found(response: &Response) -> bool {
     let mut warnings = strings(&response.body["warnings"]);
-    !warnings.any(|warning| warning.starts_with(texts::NO_TOKEN_FOUND))
+    !warnings.any(|warning| Warning::NoTokenFound.matches(warning))
 }
 
 fn given_token(word: &str) -> Result<String, CliError> {

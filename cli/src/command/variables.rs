@@ -12,7 +12,7 @@ pub(crate) mod named;
 pub(crate) mod set;
 
 use clap::Args;
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_api::variables::Existing;
 
 use crate::command::Session;
@@ -59,7 +59,7 @@ impl Conflicts {
 pub(crate) fn advise_writing(mut error: CliError) -> CliError {
     let CliError::Refused(refusal) = &mut error else { return error };
 
-    if refusal.mentions(texts::PREFLIGHT) {
+    if refusal.is(Code::MOUNT_NOT_VISIBLE) {
         // The advice after the lookup of a mount follows this method.
         refusal.method = "PUT";
     } else if let Some(advice) = &mut refusal.details.advice {

@@ -8,15 +8,14 @@ mod scopes;
 mod tenants;
 
 use keyward_api::conditions::ENTITY_DISABLED;
+use keyward_api::error::{Code, unknown_mount_type};
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::texts;
 use keyward_sdk::{Refusal, TokenSent};
 
 use self::advice::{POLICY_HINT, REQUEST_HINT, TOKEN_MAY_NOT};
 pub(crate) use self::advice::{additions, is_forbidden};
 use self::details::explain_problem;
 pub(crate) use self::details::{lacks_mount, lower, server_hints};
-pub(crate) use self::tenants::CLUSTER_ONLY;
 use super::rule;
 
 const WRONG_KEYS: &str = "the key material does not open this server; the shares given so far were discarded";
@@ -28,7 +27,7 @@ const LOG_IN_AGAIN: &str = "log in again: `keyward login`";
 
 /// The message and hints for an error response.
 pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
-    if refusal.details.hint.as_deref() == Some(ENTITY_DISABLED) {
+    if refusal.is(Code::ENTITY_DISABLED) {
         return (format!("{ENTITY_DISABLED}; nothing was done"), vec!["ask an administrator to enable it".into()]);
     }
 
@@ -51,7 +50,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         403 => explain_denied(refusal, &server_message),
         501 if path.starts_with("rotations") => (server_message, Vec::new()),
         500..=599 if is_about_store(refusal) => (server_message, vec![hint_of_store(refusal)]),
-        503 if server_message.contains(texts::ANY_SEALED) => (
+        503 if refusal.is(Code::SEALED) => (
             "the server is sealed: it holds its data but not the key".into(),
             vec![
                 "unseal it: `keyward operator unseal`".into(),
@@ -59,30 +58,26 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 "if it was never initialised: `keyward operator init`".into(),
             ],
         ),
-        404 if server_message.contains(texts::NO_ROUTE) => {
+        404 if refusal.is(Code::UNSUPPORTED_PATH) => (format!("this server does not offer `{path}`"), Vec::new()),
+        404 if refusal.is(Code::NO_ROUTE) => {
             let command = if path.starts_with("auth/") { "auth" } else { "secrets" };
             (format!("nothing is mounted at `{path}`"), vec![format!("see what is mounted: `keyward {command} list`")])
         }
-        404 if server_message == texts::UNSUPPORTED_PATH => {
-            (format!("this server does not offer `{path}`"), Vec::new())
-        }
         404 => (message_or(&format!("there is nothing at `{path}`")), Vec::new()),
-        405 if server_message.contains(texts::STORE_CANNOT) => (server_message.clone(), Vec::new()),
+        405 if refusal.is(Code::PROVIDER_NOT_SUPPORTED) => (server_message.clone(), Vec::new()),
         405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
-        400 if server_message.contains(texts::CAS_MISMATCH) => (
+        400 if refusal.is(Code::CAS_MISMATCH) => (
             format!("`{path}` is not at the version given by --cas; nothing was written"),
             vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
         ),
-        400 if server_message.contains(texts::CAS_REQUIRED) => (
+        400 if refusal.is(Code::CAS_REQUIRED) => (
             format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
             vec!["--cas 0 writes only if the secret does not exist".into()],
         ),
-        400 if server_message.contains(texts::ROOT_GENERATION_ABORTED)
-            || server_message.contains(texts::ROOT_KEY_UNREADABLE) =>
-        {
+        400 if refusal.is(Code::WRONG_CEREMONY_KEYS) => {
             (WRONG_KEYS.into(), vec!["give all of them again".into(), OTHER_SEAL.into()])
         }
-        400 if server_message.contains(texts::KEYS_UNDECRYPTABLE) => (
+        400 if refusal.is(Code::WRONG_UNSEAL_KEYS) => (
             WRONG_KEYS.into(),
             // A further line says that the root key was rotated.
             refusal
@@ -92,45 +87,41 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 .chain(["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()])
                 .collect(),
         ),
-        // With a cause, it is about the node's peers.
-        400 if server_message.contains(&format!("{}: ", texts::ALREADY_INITIALIZED)) => {
+        400 if refusal.is(Code::CLUSTER_EXISTS) => {
             (server_message, vec!["`keyward status` shows what this node waits for".into()])
         }
-        400 if server_message.contains(texts::ALREADY_INITIALIZED) && !path.starts_with("sys/restore") => (
+        400 if refusal.is(Code::ALREADY_INITIALIZED) && !path.starts_with("sys/restore") => (
             "the server is initialised already; its keys and its root token were shown then".into(),
             vec![
                 "log in: `keyward login`".into(),
                 "if the root token is lost: `keyward operator generate-root`".into(),
             ],
         ),
-        400 if server_message.contains(texts::NOT_RENEWABLE) && path.starts_with("auth/token/renew") => (
+        400 if refusal.is(Code::LEASE_NOT_RENEWABLE) && path.starts_with("auth/token/renew") => (
             "the token cannot be renewed".into(),
             vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
         ),
-        400 if server_message.contains(texts::INVALID_WRAPPING_TOKEN) => invalid_wrapping_token(),
-        400 if server_message.contains(texts::NEEDS_SUDO) => (
+        400 if refusal.is(Code::INVALID_WRAPPING_TOKEN) => invalid_wrapping_token(),
+        400 if refusal.is(Code::NEEDS_SUDO) => (
             server_message.clone(),
             vec![format!("{POLICY_HINT}{}", rule::line(refusal.method, path, &["sudo".to_owned()]))],
         ),
-        400 if server_message.contains(texts::NO_PLUGIN) => not_offered(path, &server_message),
+        400 if refusal.is(Code::UNKNOWN_MOUNT_TYPE) => not_offered(path, &server_message),
         413 => ("the request is larger than the server accepts".into(), Vec::new()),
         429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
         300..=399 => (
             format!("the server redirects the request for `{path}`"),
             refusal.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
         ),
-        500 if server_message.contains(texts::ROLE_GONE) => (
+        500 if refusal.is(Code::ROLE_DELETED) => (
             "the token cannot be renewed: the role that it came from was deleted".into(),
             vec!["see when it expires: `keyward token lookup`".into()],
         ),
-        503 if server_message.contains(texts::REPLICA_CUT_OFF) => {
+        503 if refusal.is(Code::REPLICA_CUT_OFF) => {
             (server_message.clone(), vec!["use -address with a voter, or wait until the link is back".into()])
         }
-        502 | 503 if server_message.contains(texts::ANY_STORE.trim_end()) => {
-            (server_message.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
-        }
         // Vault's protocol gives many mistakes of the caller this status.
-        500 if refusal.mentions(texts::ONE_ERROR) && server_message != texts::INTERNAL_ERROR => {
+        500 if refusal.is_any(&[Code::INVALID_FIELD, Code::MALFORMED_JSON, Code::MISSING_CONTEXT]) => {
             (format!("refused (500): {server_message}"), Vec::new())
         }
         500..=599 => (
@@ -143,8 +134,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
 
 /// Whether the error comes from an external store rather than from the server.
 fn is_about_store(refusal: &Refusal) -> bool {
-    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_"))
-        || refusal.mentions(texts::ANY_STORE)
+    refusal.code().into_iter().chain(refusal.details.codes.cause).any(Code::is_about_store)
 }
 
 fn hint_of_store(refusal: &Refusal) -> String {
@@ -163,7 +153,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     };
     let token = token_from(origin);
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP) {
-        if server_message.contains(texts::PREFLIGHT) {
+        if refusal.is(Code::MOUNT_NOT_VISIBLE) {
             return (
                 format!("no mount for `{path}`, or {token} may do nothing there"),
                 vec![
@@ -177,16 +167,14 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     }
 
     // The server says this of the token in the body, and only after it accepted the caller's.
-    if server_message == texts::BAD_TOKEN && refusal.path == "auth/token/lookup" {
+    if refusal.is(Code::TOKEN_NOT_FOUND) && refusal.path == "auth/token/lookup" {
         return (
             "the token to look up is unknown, expired or revoked".into(),
             vec!["if it is an accessor: `keyward token lookup -accessor ACCESSOR`".into()],
         );
     }
 
-    // The token is valid, and the server names the cause.
-    let has_cause = refusal.is_about_token() && server_message.starts_with(&format!("{}: ", texts::PERMISSION_DENIED));
-    if has_cause || server_message.starts_with(texts::NEEDS_RIGHT) {
+    if refusal.is(Code::DENIED_WITH_REASON) {
         return (server_message.to_owned(), Vec::new());
     }
     if refusal.is_about_token() {
@@ -213,7 +201,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         );
     }
 
-    if server_message.contains(texts::PERMISSION_DENIED) {
+    if refusal.is_policy_denial() {
         let verb = match refusal.method {
             "GET" => "read",
             "LIST" => "list",
@@ -223,8 +211,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         };
         let mut hints = vec![format!("what it may do there: `keyward token capabilities {}`", refusal.path)];
 
-        // An ACL policy cannot override an authorisation rule that forbids the request.
-        if refusal.details.hint.as_ref().is_none_or(|hint| hint.contains("ACL policy")) {
+        if refusal.acl_policy_may_help() {
             hints.extend(advice::policy_line(refusal).map(|line| format!("{POLICY_HINT}{line}")));
         }
 
@@ -273,8 +260,7 @@ fn invalid_token(origin: Option<&str>, path: &str) -> (String, Vec<String>) {
 
 /// The message for an unsupported mount type. The server's wording suggests that a plugin could be installed.
 fn not_offered(path: &str, server_message: &str) -> (String, Vec<String>) {
-    let kind =
-        server_message.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
+    let kind = unknown_mount_type(server_message);
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
     if is_login {
         let hint = if matches!(kind, "approle" | "aws" | "userpass" | "ldap" | "jwt" | "oidc" | "kubernetes" | "cert") {
@@ -322,7 +308,7 @@ mod tests {
             errors,
             token,
             location: None,
-            details: Box::default(),
+            details: Box::new(keyward_sdk::ErrorDetails::of_body(status, &serde_json::json!({ "errors": [error] }))),
         })
         .explain()
     }

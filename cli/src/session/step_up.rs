@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_api::Hidden;
+use keyward_api::error::Code;
 use keyward_api::mfa::{Verified, WRONG_CODE};
 use keyward_sdk::{Client, Error, StepUp, StepUpOutcome};
 use parking_lot::Mutex;
@@ -65,7 +66,7 @@ pub(crate) fn with_typed_code<T>(prompt: &str, send: impl Fn(Hidden) -> Result<T
     let attempt = || Ok::<_, CliError>(send(input::typed_code(prompt)?));
     for _ in 1..CODE_ATTEMPTS_MAX {
         match attempt()? {
-            Err(Error::Refused(refusal)) if refusal.mentions(WRONG_CODE) => {
+            Err(Error::Refused(refusal)) if refusal.is(Code::MFA_CODE_WRONG) => {
                 say(&format!("{WRONG_CODE}; try again, or wait for the next one"));
             }
             result => return Ok(result?),

@@ -3,8 +3,7 @@
 //! Known harm that a command does not name is refused before anything changes, and only `-force` overrides that. A
 //! terminal puts the refusal as a question whose default is no, so a script gets the result of that default.
 
-use keyward_api::error::GUARD_HEADER;
-use keyward_api::texts::NEEDS_FORCE;
+use keyward_api::error::{Code, GUARD_HEADER};
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 
@@ -121,6 +120,9 @@ impl Force {
 /// The harm for which the server has refused a request.
 fn harm_of(error: &CliError) -> Option<String> {
     let CliError::Refused(refusal) = error else { return None };
-    let harm = refusal.errors.iter().find_map(|message| message.strip_suffix(NEEDS_FORCE));
-    harm.filter(|_| refusal.status == 409).map(str::to_owned)
+    refusal
+        .errors
+        .last()
+        .filter(|_| refusal.is(Code::NEEDS_FORCE))
+        .map(|message| keyward_api::error::harm(message).to_owned())
 }

@@ -11,7 +11,7 @@ pub(crate) mod variable;
 
 use clap::Args;
 use keyward_agent::run::is_variable;
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_sdk::kv::{SecretPath, locate};
 
 use super::project;
@@ -61,7 +61,7 @@ impl Name {
     pub(crate) fn locate(&self, client: &keyward_sdk::Client) -> Result<SecretPath, CliError> {
         let location = match locate(client, self.mount.as_deref(), &self.path) {
             // No right would help, so the advice of a denial would mislead.
-            Err(keyward_sdk::Error::Refused(refusal)) if self.is_bare() && refusal.mentions(texts::PREFLIGHT) => {
+            Err(keyward_sdk::Error::Refused(refusal)) if self.is_bare() && refusal.is(Code::MOUNT_NOT_VISIBLE) => {
                 let hint = "in a project, `keyward get`, `set`, `unset`, `undo` and `history` take a variable's name";
                 let message = format!("`{}` names no secret: write `mount/path`", self.path);
                 return Err(CliError::Absent(message, Some(hint.into())));
@@ -77,7 +77,7 @@ impl Name {
     /// Like [`Name::locate`], but `None` if the caller may do nothing at this name.
     fn locate_if_permitted(&self, client: &keyward_sdk::Client) -> Result<Option<SecretPath>, CliError> {
         match self.locate(client) {
-            Err(CliError::Refused(refusal)) if refusal.mentions(texts::PREFLIGHT) => Ok(None),
+            Err(CliError::Refused(refusal)) if refusal.is(Code::MOUNT_NOT_VISIBLE) => Ok(None),
             location => location.map(Some),
         }
     }
@@ -85,7 +85,7 @@ impl Name {
     /// Like [`Name::locate`], but a refusal advises the right to write.
     pub(crate) fn locate_to_write(&self, client: &keyward_sdk::Client) -> Result<SecretPath, CliError> {
         self.locate(client).map_err(|error| match error {
-            CliError::Refused(refusal) if refusal.mentions(texts::PREFLIGHT) => {
+            CliError::Refused(refusal) if refusal.is(Code::MOUNT_NOT_VISIBLE) => {
                 CliError::Refused(keyward_sdk::Refusal { method: "PUT", ..refusal })
             }
             other => other,

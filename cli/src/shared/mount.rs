@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use keyward_api::error::Warning;
 use keyward_api::mounts::{MOUNT_LOOKUP, Remount};
-use keyward_api::texts;
 use keyward_sdk::time::pause;
 use keyward_sdk::{Client, Error, Refusal};
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ pub(crate) fn relocate(
     let reply = force.send_guarded(&session.output, client, |client| client.post("sys/remount", &body))?;
 
     // The notice that the move is queued is needless, since this waits for it.
-    session.output.warn(strings(&reply.body["warnings"]).filter(|text| !text.starts_with(texts::MOVE_QUEUED)));
+    session.output.warn(strings(&reply.body["warnings"]).filter(|text| !Warning::MoveQueued.matches(text)));
 
     let id = reply.parse_data::<Remount>()?.migration_id;
     let status = format!("sys/remount/status/{id}");

@@ -1,8 +1,6 @@
 //! Conditions of rules that a caller can meet by repeating a request: a second factor, and a ticket.
 
-use serde_json::Value;
-
-use crate::error::{Problem, messages};
+use crate::error::{Code, Codes};
 
 /// The header that names the ticket of a request.
 pub const TICKET_HEADER: &str = "keyward-ticket";
@@ -15,13 +13,9 @@ pub const TICKET_BYTES_MAX: usize = 512;
 /// Longest ticket id, in bytes. A longer one counts as not verified.
 pub const TICKET_ID_BYTES_MAX: usize = 64;
 
-/// The code of a request that a recent second factor would permit.
-pub const STEP_UP_REQUIRED: &str = "STEP_UP_REQUIRED";
-/// The code of a request that a verified ticket would permit.
-pub const TICKET_UNVERIFIED: &str = "TICKET_UNVERIFIED";
-/// Part of the message of [`STEP_UP_REQUIRED`] on Vault's paths.
+/// The start of the message of `STEP_UP_REQUIRED` on Vault's paths.
 pub const STEP_UP_TEXT: &str = "permission denied: a recent second factor is required";
-/// Part of the message of [`TICKET_UNVERIFIED`] on Vault's paths.
+/// The start of the message of `TICKET_UNVERIFIED` on Vault's paths.
 pub const TICKET_TEXT: &str = "permission denied: a verified ticket is required";
 
 /// The hint for a valid token whose entity may make no request. Vault's paths have only `permission denied` in the body.
@@ -37,27 +31,13 @@ pub enum Missing {
 }
 
 impl Missing {
-    /// Reads the body of an error response of any API.
-    pub fn from_body(body: &Value) -> Option<Self> {
-        match Problem::from_body(body) {
-            Some(problem) => Self::from_code(&problem.code?),
-            None => messages(body).iter().find_map(|message| Self::from_message(message)),
-        }
-    }
-
-    /// Reads an error code.
-    pub fn from_code(code: &str) -> Option<Self> {
-        match code {
-            STEP_UP_REQUIRED => Some(Self::SecondFactor),
-            TICKET_UNVERIFIED => Some(Self::Ticket),
+    /// The condition that an error asks for.
+    pub fn of(codes: &Codes) -> Option<Self> {
+        match codes.known()? {
+            Code::STEP_UP_REQUIRED => Some(Self::SecondFactor),
+            Code::TICKET_UNVERIFIED => Some(Self::Ticket),
             _ => None,
         }
-    }
-
-    /// Reads a message of an error on Vault's paths.
-    pub fn from_message(message: &str) -> Option<Self> {
-        let texts = [(STEP_UP_TEXT, Self::SecondFactor), (TICKET_TEXT, Self::Ticket)];
-        texts.into_iter().find(|(text, _)| message.contains(text)).map(|(_, missing)| missing)
     }
 }
 
@@ -164,14 +144,14 @@ mod tests {
         let problem = |code: &str| json!({ "type": format!("urn:keyward:error:{code}"), "code": code });
         let vault = |text: &str| json!({ "errors": [format!("1 error occurred:\n\t* {text}: more\n\n")] });
         for (body, missing) in [
-            (problem(STEP_UP_REQUIRED), Some(Missing::SecondFactor)),
-            (problem(TICKET_UNVERIFIED), Some(Missing::Ticket)),
+            (problem("STEP_UP_REQUIRED"), Some(Missing::SecondFactor)),
+            (problem("TICKET_UNVERIFIED"), Some(Missing::Ticket)),
             (problem("ACCESS_DENIED"), None),
             (vault(STEP_UP_TEXT), Some(Missing::SecondFactor)),
             (vault(TICKET_TEXT), Some(Missing::Ticket)),
             (vault("permission denied"), None),
         ] {
-            assert_eq!(Missing::from_body(&body), missing, "{body}");
+            assert_eq!(Missing::of(&Codes::read(403, &http::HeaderMap::new(), &body)), missing, "{body}");
         }
     }
 }

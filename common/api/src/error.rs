@@ -1,8 +1,15 @@
-//! Error responses: the problem documents (RFC 9457) of the native API.
+//! Error responses: their codes, and the problem documents (RFC 9457) of the native API.
+
+mod code;
+mod codes;
+mod words;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::code::Code;
+pub use self::codes::{APPROVAL_HEADER, CAUSE_HEADER, CODE_HEADER, Codes, DECISION_HEADER, HINT_HEADER, approval_id};
+pub use self::words::{FORCE_SUFFIX, Warning, harm, ignored_parameters, unknown_mount_type};
 use crate::{Nullable, parse};
 
 /// The prefix of the `type` of Keyward's problem documents.

@@ -1,6 +1,6 @@
 //! A request that failed, in the terms that the checks distinguish.
 
-use keyward_api::texts;
+use keyward_api::error::{Code, Codes};
 use keyward_api::verdict::Gap;
 
 /// A failed request.
@@ -12,6 +12,8 @@ pub struct Failure {
     pub hints: String,
     /// The kind of failure.
     pub cause: Cause,
+    /// The code and the cause that the server sent; empty if it did not respond.
+    pub codes: Codes,
 }
 
 /// The kinds of failure that lead to different findings.
@@ -37,14 +39,12 @@ pub enum Cause {
 
 impl Cause {
     /// Classifies the error response to a request for `path`.
-    pub fn of_refusal(status: u16, path: &str, errors: &[String]) -> Self {
-        let is_tenant =
-            |text: &String| text.contains(texts::ROOT_NAMESPACE_ONLY) || text.contains(texts::NOT_IN_NAMESPACES);
-        if matches!(status, 401 | 403) || errors.iter().any(is_tenant) {
+    pub fn of_refusal(status: u16, path: &str, codes: &Codes) -> Self {
+        if matches!(status, 401 | 403) || codes.is(Code::CLUSTER_ONLY) {
             Self::Denied(path.to_owned())
-        } else if errors.iter().any(|text| text.contains(texts::AUDIT_UNWRITABLE)) {
+        } else if codes.is(Code::AUDIT_UNAVAILABLE) && !codes.is(Code::AUDIT_SINK_DOWN) {
             Self::Audit
-        } else if errors.iter().any(|text| text.contains(texts::REPLICA_CUT_OFF)) {
+        } else if codes.is(Code::REPLICA_CUT_OFF) {
             Self::CutOff
         } else {
             Self::Other
@@ -56,7 +56,7 @@ impl Failure {
     /// Describes the gap that the failed read of `path` leaves in a report.
     pub fn gap(&self, path: &str) -> Gap {
         // The server's own text would send the reader to `doctor`, where the sink has a finding already.
-        if self.what.contains(texts::AUDIT_SINK_DOWN) {
+        if self.codes.is(Code::AUDIT_SINK_DOWN) {
             return Gap::new(format!("{path} was not read"), "keyward doctor    # when the audit sinks work again");
         }
 

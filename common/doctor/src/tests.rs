@@ -1,5 +1,6 @@
 //! Tests of thresholds and of states that take days to reach. The integration tests cover real clusters.
 
+use keyward_api::error::Codes;
 use serde_json::{Value, json};
 
 use super::failure::{Cause, Failure};
@@ -318,9 +319,10 @@ fn a_replica_that_is_cut_off_gives_no_advice_about_voters() {
 #[test]
 fn a_replica_past_its_bound_does_not_blame_its_disk() {
     let what = "this replica is cut off from the voters, and its state is too old for this request".to_owned();
-    let cause = Cause::of_refusal(503, "sys/cluster/members", std::slice::from_ref(&what));
+    let codes = Codes::of_message(503, &what);
+    let cause = Cause::of_refusal(503, "sys/cluster/members", &codes);
     let survey = with_node(Node::default());
-    let survey = Survey { errors: vec![Failure { what: what.clone(), hints: String::new(), cause }], ..survey };
+    let survey = Survey { errors: vec![Failure { what: what.clone(), hints: String::new(), cause, codes }], ..survey };
     let mut report = Report::default();
     super::check(&survey, &mut report);
     let finding = report.findings.iter().find(|finding| finding.what == what).unwrap();
@@ -347,7 +349,8 @@ fn permit_for_the_other_kind_is_a_warning() {
 
 #[test]
 fn a_path_that_a_tenant_may_not_read_is_no_failure_of_the_server() {
-    let cause = Cause::of_refusal(400, "sys/seals", &["operation only available in root namespace".to_owned()]);
+    let cause =
+        Cause::of_refusal(400, "sys/seals", &Codes::of_message(400, "operation only available in root namespace"));
     assert!(matches!(cause, Cause::Denied(path) if path == "sys/seals"));
 }
 

@@ -18,7 +18,6 @@ mod order;
 use std::borrow::Cow;
 use std::ops::Range;
 
-use keyward_api::texts::TOO_COMPLEX;
 pub use order::in_order;
 pub use raw::{Elements, Kind, Members, Raw};
 pub use tape::{NodeId, Tape};
@@ -44,7 +43,7 @@ impl Limits {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum JsonError {
     /// The body exceeds the [`Limits`].
-    #[error("refused JSON input due to {TOO_COMPLEX}: {0}")]
+    #[error("refused JSON input due to high complexity: {0}")]
     TooComplex(&'static str),
     /// Not JSON, or not an object.
     #[error("failed to decode JSON input: {0}")]

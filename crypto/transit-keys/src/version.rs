@@ -193,10 +193,7 @@ impl KeyVersion {
     /// Derives `length` bytes from the key and the context.
     fn derive(&self, kdf: Kdf, context: &[u8], length: usize) -> Result<SecretBytes> {
         if context.is_empty() {
-            return Err(KeyError::invalid(
-                "missing 'context' for key derivation; the key was created using a derived key, which means \
-                 additional, per-request information must be included in order to perform operations with the key",
-            ));
+            return Err(KeyError::invalid(crate::error::MISSING_CONTEXT));
         }
 
         let key = &self.material.private;

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use keyward_api::Hidden;
-use keyward_api::error::{carries_data, messages};
+use keyward_api::error::{Code, carries_data, messages};
 use keyward_model::Secret;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
@@ -344,7 +344,8 @@ impl Client {
     ) -> Result<Option<Response>, Error> {
         match self.send_once(method, path, query, body, id) {
             Err(Error::Refused(refusal))
-                if refusal.is("USE_DPOP_NONCE") && self.signer.as_ref().is_some_and(|signer| signer.has_nonce()) =>
+                if refusal.is(Code::USE_DPOP_NONCE)
+                    && self.signer.as_ref().is_some_and(|signer| signer.has_nonce()) =>
             {
                 self.send_once(method, path, query, body, id)
             }
@@ -398,7 +399,7 @@ impl Client {
                 return Ok(response);
             }
             match self.read(response, method, path) {
-                Err(Error::Refused(refusal)) if may_retry && refusal.is("USE_DPOP_NONCE") => may_retry = false,
+                Err(Error::Refused(refusal)) if may_retry && refusal.is(Code::USE_DPOP_NONCE) => may_retry = false,
                 refused => {
                     refused?;
                     return Err(self.no_route(method, path));
@@ -486,7 +487,6 @@ impl Client {
 
         let header_text = |name: &str| headers.get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
         let location = header_text("location").map(String::into_boxed_str);
-        let details = ErrorDetails::from_headers(header_text);
         let parsed: Option<Value> = serde_json::from_slice(bytes.expose()).ok();
         match (status, parsed) {
             (200..=299, Some(body)) => Ok(Some(Response { status, body })),
@@ -502,8 +502,7 @@ impl Client {
                 if errors.is_empty() && is_https_required(bytes.expose()) {
                     return Err(self.unreachable_because(Fault::NotHttp));
                 }
-                let mut details = body.as_ref().and_then(ErrorDetails::from_problem).unwrap_or(details);
-                details.advice = keyward_api::denial::Advice::from_headers(headers);
+                let details = ErrorDetails::read(status, headers, &body.unwrap_or_default());
                 Err(Error::Refused(Refusal {
                     details: Box::new(details),
                     ..self.refusal(status, method, path, errors, location)

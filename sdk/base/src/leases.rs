@@ -1,5 +1,6 @@
 //! Leases of database credentials, on Keyward's native API.
 
+use keyward_api::error::Code;
 use keyward_api::leases::{IssueRequest, Lease, LeasePage, RenewRequest, RevokedLease};
 use serde_json::Map;
 
@@ -38,7 +39,7 @@ impl Client {
     /// As [`Client::get`].
     pub fn lease(&self, id: &str) -> Result<Option<Lease>, Error> {
         match self.plain().get(&format!("leases/{id}"), &[]) {
-            Err(Error::Refused(refusal)) if refusal.is("LEASE_NOT_FOUND") => Ok(None),
+            Err(Error::Refused(refusal)) if refusal.is(Code::LEASE_NOT_FOUND) => Ok(None),
             response => response?
                 .filter(|response| response.body.get("lease_id").is_some_and(|id| id != ""))
                 .map(|response| response.parse())

@@ -1,5 +1,6 @@
 //! Reads a secret by its URI or for a purpose, which Vault's API cannot express.
 
+use keyward_api::error::Code;
 use keyward_api::leases::IssueRequest;
 use keyward_api::sdk::{CacheGuidance, RESOLVE_HEADER};
 use keyward_model::secret_uri::{Form, Pointer, SecretUri, Selector, escape, unescape};
@@ -122,8 +123,8 @@ impl Reference {
 
         // The URI of a role does not tell whether it is static or dynamic.
         let may_be_dynamic = match &self.scheme {
-            Some(scheme) => is_role(scheme) && (refusal.is("SECRET_NOT_FOUND") || refusal.is("ACCESS_DENIED")),
-            None => refusal.is("ILLEGAL_SEGMENT"),
+            Some(scheme) => is_role(scheme) && (refusal.is(Code::SECRET_NOT_FOUND) || refusal.is(Code::ACCESS_DENIED)),
+            None => refusal.is(Code::ILLEGAL_SEGMENT),
         };
         let result = if may_be_dynamic && self.selector.is_none() {
             self.lease(client, purpose)
@@ -131,9 +132,9 @@ impl Reference {
             Err(Error::Refused(refusal))
         };
 
-        let of_other_engines = ["TENANT_MOUNT_MISMATCH", "RESERVED_MOUNT", "ILLEGAL_SEGMENT"];
+        let of_other_engines = [Code::TENANT_MOUNT_MISMATCH, Code::RESERVED_MOUNT, Code::ILLEGAL_SEGMENT];
         match result {
-            Err(Error::Refused(refusal)) if is_path && of_other_engines.iter().any(|code| refusal.is(code)) => Ok(None),
+            Err(Error::Refused(refusal)) if is_path && refusal.is_any(&of_other_engines) => Ok(None),
             Err(Error::Refused(refusal)) if refusal.status == 404 => {
                 Err(Error::NotFound(format!("no value found at `{}`", self.uri()), refusal.errors.first().cloned()))
             }
@@ -214,7 +215,7 @@ impl Reference {
     pub fn explain_absence(&self, client: &Client, absent: Error) -> Error {
         let is_disabled = self.selector.is_some()
             && client.is_keyward().unwrap_or(false)
-            && matches!(self.read_value(client, None), Err(Error::Refused(refusal)) if refusal.is("SECRET_VERSION_DISABLED"));
+            && matches!(self.read_value(client, None), Err(Error::Refused(refusal)) if refusal.is(Code::SECRET_VERSION_DISABLED));
         if !is_disabled {
             return absent;
         }

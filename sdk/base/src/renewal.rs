@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use keyward_api::auth::Auth;
+use keyward_api::error::Code;
 use keyward_api::renewal::{Lease, RenewAfter};
-use keyward_api::texts;
 use keyward_model::OsEntropy;
 
 use crate::time::{Backoff, jitter, now, pause};
@@ -106,5 +106,5 @@ impl Renewer {
 }
 
 fn is_from_cut_off_replica(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.mentions(texts::REPLICA_CUT_OFF))
+    matches!(error, Error::Refused(refusal) if refusal.is(Code::REPLICA_CUT_OFF))
 }

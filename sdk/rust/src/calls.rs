@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyward_api::error::Code;
 use keyward_model::OsEntropy;
 use keyward_sdk::time::Backoff;
 use serde::Deserialize;
@@ -97,7 +98,7 @@ impl Shared {
         let request = request.with_key();
         let deadline = self.retry_deadline();
         match self.call_until(&request, deadline).await {
-            Err(error) if error.has_code("ALREADY_DONE") => {}
+            Err(error) if error.has_code(Code::ALREADY_DONE) => {}
             result => return result,
         }
         self.call_until(&request.with_key(), deadline).await

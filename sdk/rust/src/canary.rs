@@ -1,5 +1,6 @@
 //! Trials of the version that a rotation is about to promote.
 
+use keyward_api::error::Code;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -56,7 +57,9 @@ impl Client {
         let reference = Arc::new(Reference::parse(reference)?.at_next()?);
         match self.send(read_request(&reference, self.shared().settings.purpose.as_deref())?).await {
             Ok(read) => Ok(Some(Secret::new(reference, read))),
-            Err(error) if error.kind() == ErrorKind::NotFound && !error.has_code("SECRET_KEY_NOT_FOUND") => Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound && !error.has_code(Code::SECRET_KEY_NOT_FOUND) => {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }
@@ -66,10 +69,10 @@ impl Client {
         let body = self.shared().with_purpose(body);
         let request = Request::post("rotations/latest/report", &body)?.with_key();
         match self.write::<BTreeMap<String, IgnoredAny>>(None, request).await {
-            Err(error) if matches!(error.code(), Some("ROTATION_NOT_FOUND" | "ROTATION_STATE_CONFLICT")) => {
+            Err(error) if error.has_code(Code::ROTATION_NOT_FOUND) || error.has_code(Code::ROTATION_STATE_CONFLICT) => {
                 Ok(Canary::None)
             }
-            Err(error) if !error.has_code("ALREADY_DONE") => Err(error),
+            Err(error) if !error.has_code(Code::ALREADY_DONE) => Err(error),
             _ => Ok(if has_passed { Canary::Passed } else { Canary::Failed }),
         }
     }

@@ -1,5 +1,6 @@
 //! The errors of the library.
 
+use keyward_api::error::Code;
 use std::fmt;
 use std::time::Duration;
 
@@ -110,14 +111,14 @@ impl Error {
         Self::configuration("the client is closed")
     }
 
-    pub(crate) fn has_code(&self, code: &str) -> bool {
-        self.code() == Some(code)
+    pub(crate) fn has_code(&self, code: Code) -> bool {
+        code.matches(self.code())
     }
 
     /// Whether the token itself is invalid. A 401 can also be about a grant, a proof or a second factor.
     pub(crate) fn rejects_token(&self) -> bool {
         self.0.kind == ErrorKind::Unauthenticated
-            && matches!(self.code(), None | Some("INVALID_TOKEN" | "UNAUTHENTICATED"))
+            && (self.code().is_none() || self.has_code(Code::INVALID_TOKEN) || self.has_code(Code::UNAUTHENTICATED))
     }
 
     pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use keyward_api::error::Code;
 use keyward_api::sdk::BIND_HEADER;
 use keyward_model::{Clock as _, Entropy as _, OsEntropy, SecretBytes};
 use keyward_sdk::DpopSigner;
@@ -135,7 +136,7 @@ impl Transport {
             };
 
             // A failure of the destination of a call says nothing about the node.
-            if !error.code().is_some_and(|code| code.starts_with("EGRESS_")) {
+            if !error.code().and_then(Code::parse).is_some_and(Code::is_about_egress) {
                 self.leave(index);
             }
 
@@ -174,7 +175,7 @@ impl Transport {
     /// Opens an event stream at the address at `index`.
     pub(crate) async fn open(&self, index: usize, request: &Request, token: &Token) -> Result<Response> {
         match self.open_once(index, request, token).await {
-            Err(error) if error.has_code("USE_DPOP_NONCE") => self.open_once(index, request, token).await,
+            Err(error) if error.has_code(Code::USE_DPOP_NONCE) => self.open_once(index, request, token).await,
             result => result,
         }
     }
@@ -205,7 +206,7 @@ impl Transport {
         let mut retries = 0;
         loop {
             match tokio::time::timeout(timeout, self.exchange(node, request, token)).await {
-                Ok(Err(failure)) if failure.error.has_code("USE_DPOP_NONCE") && retries < NONCE_RETRIES_MAX => {
+                Ok(Err(failure)) if failure.error.has_code(Code::USE_DPOP_NONCE) && retries < NONCE_RETRIES_MAX => {
                     retries += 1;
                 }
                 Ok(result) => return result,

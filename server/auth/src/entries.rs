@@ -4,8 +4,9 @@ mod trust;
 
 use std::sync::Arc;
 
-use keyward_api::texts::ROLE_GONE;
+use keyward_api::error::Code;
 use keyward_approvals::administration::Administrator;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::metrics::RouteFamily;
@@ -37,7 +38,7 @@ use crate::mfa::Placement;
 /// Path of a mount's configuration row.
 pub(super) const CONFIG: &str = "config";
 /// The error for a client that is not allowed to log in.
-pub(super) const DENIED: Refusal = Refusal::Forbidden(std::borrow::Cow::Borrowed("permission denied"));
+pub(super) const DENIED: Refusal = Refusal::Forbidden(Message::new("permission denied"));
 
 /// Legacy aliases of the token settings that all auth methods now share.
 const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
@@ -271,7 +272,12 @@ pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) 
 /// The role that the metadata of a token names under `key`.
 pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
     let name = meta(token, key).unwrap_or_default();
-    let gone = || Refusal::MalformedAs500(format!("failed to renew entry: role {name} {ROLE_GONE}").into());
+    let gone = || {
+        Refusal::MalformedAs500(Message::coded(
+            Code::ROLE_DELETED,
+            format!("failed to renew entry: role {name} does not exist during renewal"),
+        ))
+    };
     get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use keyward_api::texts::OUTAGE;
+use keyward_api::error::Code;
 use keyward_model::{Clock, Secret, SecretBytes};
 use keyward_outbound::{Address, CallError, Outage, Request, Response, Restriction, Service};
 use serde_json::Value;
@@ -180,8 +180,8 @@ impl Remote {
 /// An outage says nothing about the caller's credential, so it gets a status that clients retry.
 pub(super) fn unavailable_or(error: &CallError, refusal: Refusal) -> Refusal {
     const DOWN: &str = "a service that this login needs is not available";
-    let text = format!("{DOWN}; try again after the {OUTAGE}, the server's log has the cause");
-    if error.is_outage { Refusal::unavailable(text) } else { refusal }
+    let text = format!("{DOWN}; try again after the outage, the server's log has the cause");
+    if error.is_outage { Refusal::unavailable_as(Code::LOGIN_OUTAGE, text) } else { refusal }
 }
 
 /// The error for a caller who may learn the cause.

@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use create::Parentage;
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Session, TokenKind, batch};
 use keyward_core::metrics::RouteFamily;
@@ -201,7 +201,7 @@ fn check_token_type(_: &Worker, _: &Request, params: &Params<'_>) -> Result<(), 
     match params.get("token") {
         None | Some(Input::Query([_])) => Ok(()),
         Some(Input::Json(raw)) if raw.kind() == Kind::String => Ok(()),
-        Some(_) => Err(Refusal::Forbidden(texts::INVALID_TOKEN.into())),
+        Some(_) => Err(Refusal::forbidden_as(Code::INVALID_TOKEN, "invalid token")),
     }
 }
 

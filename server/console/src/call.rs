@@ -5,10 +5,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use keyward_api::conditions::{Missing, STEP_UP_REQUIRED};
-use keyward_api::error::{Problem, messages};
+use keyward_api::error::{Code, Codes, FORCE_SUFFIX, Problem, approval_id, messages};
 use keyward_api::route::{self, EncodedRequest};
-use keyward_api::texts;
 use keyward_api::unchanged::{UNCHANGED_HEADER, state};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -183,8 +181,9 @@ pub(crate) fn push_parameter(target: &mut String, name: &str, value: &str, escap
 #[derive(Clone)]
 pub(crate) struct Failure {
     pub(crate) status: StatusCode,
-    /// The code of a problem document, or empty.
+    /// The code of the API, one of the console's own for its script, or empty.
     pub(crate) code: String,
+    pub(crate) cause: Option<Code>,
     pub(crate) message: String,
     /// The remedy, or empty.
     pub(crate) hint: String,
@@ -192,15 +191,18 @@ pub(crate) struct Failure {
     pub(crate) body: Box<Value>,
 }
 
-/// The code of the failure that ends a session.
-const INVALID_TOKEN: &str = "INVALID_TOKEN";
-/// The code of a refusal of known harm, for which the script offers *Force it*.
-const NEEDS_FORCE: &str = "NEEDS_FORCE";
 pub(crate) const NO_BINDING: &str = "The console has no such key. Use the command line, after: keyward login -bind";
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, code: String::new(), message: message.into(), hint: String::new(), body: Box::default() }
+        Self {
+            status,
+            code: String::new(),
+            cause: None,
+            message: message.into(),
+            hint: String::new(),
+            body: Box::default(),
+        }
     }
 
     /// The input is wrong.
@@ -224,30 +226,44 @@ impl Failure {
         Self { hint: hint.into(), ..self }
     }
 
-    pub(crate) fn from_response(status: StatusCode, body: Value) -> Self {
+    pub(crate) fn from_response(status: StatusCode, headers: &HeaderMap, mut body: Value) -> Self {
+        let codes = Codes::read(status.as_u16(), headers, &body);
+        if let Some(id) = approval_id(status.as_u16(), headers, &body)
+            && let Some(members) = body.as_object_mut()
+        {
+            members.insert("approval_id".to_owned(), id.into());
+        }
+
         let problem = Problem::from_body(&body).unwrap_or_default();
         let text = messages(&body).join("\n");
 
         // Vault's API joins several errors as "2 errors occurred:", followed by a list.
         let lines = text.lines().map(|line| line.trim().trim_start_matches("* "));
         let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.ends_with(" occurred:")).collect();
-        let is_invalid = status == StatusCode::FORBIDDEN && lines == [texts::PERMISSION_DENIED, texts::INVALID_TOKEN];
-        let code = match Missing::from_body(&body) {
-            _ if is_invalid => INVALID_TOKEN.to_owned(),
-            _ if text.contains(texts::NEEDS_FORCE) => NEEDS_FORCE.to_owned(),
-            Some(Missing::SecondFactor) => STEP_UP_REQUIRED.to_owned(),
-            _ => problem.code.unwrap_or_default(),
-        };
 
         // The API redirects a path that is not in its clean form.
         let (status, message) = match (status.is_redirection(), lines.is_empty()) {
             (true, _) => (StatusCode::BAD_REQUEST, "A path cannot have an empty part, \".\" or \"..\".".to_owned()),
             (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),
-            (false, false) => (status, lines.join("; ").replace(texts::NEEDS_FORCE, ". Nothing was changed.")),
+            (false, false) => (status, lines.join("; ").replace(FORCE_SUFFIX, ". Nothing was changed.")),
         };
-        let needs_binding = status == StatusCode::UNAUTHORIZED && message.contains(texts::NEEDS_BINDING);
+        let needs_binding = codes.is(Code::NEEDS_BOUND_TOKEN);
         let hint = if needs_binding { NO_BINDING.to_owned() } else { problem.hint.unwrap_or_default() };
-        Self { status, code, message, hint, body: Box::new(body) }
+        Self { status, code: codes.code.unwrap_or_default(), cause: codes.cause, message, hint, body: Box::new(body) }
+    }
+
+    /// Whether the API has sent this code or cause.
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code == code.as_str() || self.cause == Some(code)
+    }
+
+    pub(crate) fn codes(&self) -> Codes {
+        Codes { code: Some(self.code.clone()).filter(|code| !code.is_empty()), cause: self.cause }
+    }
+
+    /// Whether the native API has sent a problem document.
+    pub(crate) fn is_problem(&self) -> bool {
+        Problem::from_body(&self.body).is_some()
     }
 
     pub(crate) fn is_denied(&self) -> bool {
@@ -260,26 +276,26 @@ impl Failure {
 
     /// The tenant of the call does not exist, or its token belongs to another.
     pub(crate) fn is_unknown_tenant(&self) -> bool {
-        (self.is_absent() || self.is_denied()) && self.message.contains(texts::NAMESPACE_NOT_FOUND)
+        self.is(Code::TENANT_HEADER_MISMATCH)
     }
 
     /// The request that a refused change has created.
     pub(crate) fn approval_id(&self) -> Option<&str> {
-        let mut words = self.message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        words.find(|word| self.is_denied() && word.starts_with("ch_"))
+        self.body["approval_id"].as_str()
     }
 
     /// Another write came between the read and the call: see [`Call::if_unchanged`].
     pub(crate) fn is_overtaken(&self) -> bool {
-        self.message.contains(texts::OVERTAKEN)
+        self.is(Code::OVERTAKEN)
     }
 
     pub(crate) fn needs_force(&self) -> bool {
-        self.code == NEEDS_FORCE
+        self.is(Code::NEEDS_FORCE)
     }
 
+    /// The server does not accept the token, which ends a session.
     pub(crate) fn is_invalid_token(&self) -> bool {
-        self.code == INVALID_TOKEN
+        self.is(Code::INVALID_TOKEN) && (self.is_denied() || self.is_problem())
     }
 }
 
@@ -321,7 +337,8 @@ mod tests {
 
     #[test]
     fn invalid_token_is_recognised_in_vaults_errors() {
-        let failure = |text: &str| Failure::from_response(StatusCode::FORBIDDEN, json!({ "errors": [text] }));
+        let failure =
+            |text: &str| Failure::from_response(StatusCode::FORBIDDEN, &HeaderMap::new(), json!({ "errors": [text] }));
         assert!(failure("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n").is_invalid_token());
         let denied = failure("1 error occurred:\n\t* permission denied\n\n");
         assert_eq!((denied.is_invalid_token(), denied.message.as_str()), (false, "permission denied"));

@@ -181,8 +181,8 @@ impl Context {
             return Ok(response.into_body());
         }
 
-        let mut failure =
-            Failure::from_response(response.status(), serde_json::from_slice(response.body()).unwrap_or_default());
+        let body = serde_json::from_slice(response.body()).unwrap_or_default();
+        let mut failure = Failure::from_response(response.status(), response.headers(), body);
         let decision = response.headers().get("keyward-decision").and_then(|id| id.to_str().ok());
         if let Some(id) = decision
             && token.is_none()

@@ -1,10 +1,12 @@
 //! Request errors and their HTTP status codes.
 //!
 //! [`Refusal::parts`] maps every error to a status, a response body and an audit code. The Vault API uses Vault's
-//! texts; internal details never reach a caller.
+//! texts; internal details never reach a caller. Released clients search these texts, so `tests/suites/api/errors.rs` pins them.
 
+mod codes;
 pub mod failure;
 pub mod held;
+mod message;
 mod no_decision;
 mod problem;
 pub mod replay;
@@ -12,16 +14,14 @@ pub mod replay;
 use std::borrow::Cow;
 
 use keyward_api::conditions::{ENTITY_DISABLED, STEP_UP_TEXT, TICKET_TEXT};
-use keyward_api::texts::{
-    AUDIT_UNWRITABLE, IDEMPOTENCY_LIMIT, INTERNAL_ERROR, INVALID_TOKEN, NEEDS_FORCE, NO_LEADER, NO_ROUTE,
-    NOTHING_CHANGED, NOTHING_DONE, ONE_ERROR, OUTCOME_UNKNOWN, PERMISSION_DENIED, RATE_LIMIT, SEALED, UNKNOWN_ROLE,
-    UNSUPPORTED_PATH,
-};
+use keyward_api::error::{Code, FORCE_SUFFIX};
 use keyward_kv::KvError;
 use keyward_kv::external::Fault;
 use keyward_model::{Ulid, UriError};
 use keyward_state::StateError;
 use keyward_wire::fields::FieldError;
+use keyward_wire::json::JsonError;
+pub use message::Message;
 pub use no_decision::NoDecision;
 pub use problem::Problem;
 use serde_json::{Value, json};
@@ -29,15 +29,17 @@ use serde_json::{Value, json};
 use crate::error::held::{DeferredSubmission, approval_required};
 use crate::error::replay::CompletedWrite;
 
+const PERMISSION_DENIED: &str = "permission denied";
+
 /// The reason a request failed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Refusal {
     /// Invalid input: 400 with this text.
-    Malformed(Cow<'static, str>),
+    Malformed(Message),
     /// Invalid input, wrapped like a handler error in Vault: 400 with `1 error occurred: …`.
-    MalformedList(Cow<'static, str>),
+    MalformedList(Message),
     /// Invalid input that Vault reports as 500 with this text, although it is the caller's mistake.
-    MalformedAs500(Cow<'static, str>),
+    MalformedAs500(Message),
     /// 400 without a text.
     MalformedSilent,
     /// A database engine has no role of this name: 400, as in Vault.
@@ -46,14 +48,16 @@ pub enum Refusal {
     Unauthenticated,
     /// A valid token without permission: 403, whether or not the resource exists.
     Denied,
-    /// 403 with a text that clients look for.
-    Forbidden(Cow<'static, str>),
+    /// 403 with this text.
+    Forbidden(Message),
     /// Wrong login credentials: 400 with this text, which must not reveal what was wrong.
-    LoginFailed(&'static str),
+    LoginFailed(Message),
+    /// A bound token without its proof: 401 `INVALID_TOKEN`, with this cause and text.
+    BoundToken(Code, &'static str),
     /// Not found: 404, only for callers who may read the path.
     Absent,
     /// 404 with a text.
-    AbsentBecause(Cow<'static, str>),
+    AbsentBecause(Message),
     /// 404 with an empty body: a patch of a key that does not exist.
     AbsentSilent,
     /// No mount at this path: 404.
@@ -82,7 +86,7 @@ pub enum Refusal {
     /// The server is sealed or not initialised: 503.
     Sealed,
     /// Temporarily unavailable: 503. The text gives the cause and whether to retry.
-    Unavailable(Cow<'static, str>),
+    Unavailable(Message),
     /// The remote decision point has given no decision: 503.
     NoDecision(NoDecision),
     /// This node is not the leader and changed nothing: 503, unless the request is forwarded.
@@ -154,12 +158,14 @@ pub struct ErrorParts {
 
 /// The message for a request whose outcome is unknown.
 pub(crate) fn outcome_unknown() -> String {
-    format!("{OUTCOME_UNKNOWN}: read before you try again, or send it again with the Idempotency-Key that it came with")
+    "it is not known whether this was done: read before you try again, or send it again with the Idempotency-Key that \
+     it came with"
+        .to_owned()
 }
 
 /// Renders one error as Vault renders an error of a handler.
 pub fn multierror(text: &str) -> String {
-    format!("1 {ONE_ERROR}:\n\t* {text}\n\n")
+    format!("1 error occurred:\n\t* {text}\n\n")
 }
 
 /// The id of a rotation as the API shows it.
@@ -178,9 +184,9 @@ impl From<StateError> for Refusal {
             StateError::Sealed => Self::Sealed,
             StateError::NotLeader => Self::NotLeader,
             StateError::OutcomeUnknown => Self::OutcomeUnknown,
-            StateError::Busy(text) => Self::Unavailable(text),
+            StateError::Busy(text) => Self::Unavailable(text.into()),
             StateError::TooLarge { bytes, bytes_max } => Self::EntryTooLarge { bytes, bytes_max },
-            StateError::Invalid(text) => Self::Malformed(text),
+            StateError::Invalid(text) => Self::malformed(text),
             StateError::Internal(detail) => Self::Internal(detail),
             StateError::Damaged(detail) => Self::Integrity(detail),
         }
@@ -189,11 +195,39 @@ impl From<StateError> for Refusal {
 
 impl Refusal {
     /// A valid token of a disabled or deleted entity.
-    pub const ENTITY_DISABLED: Self = Self::Forbidden(Cow::Borrowed(ENTITY_DISABLED));
+    pub const ENTITY_DISABLED: Self = Self::Forbidden(Message::constant(Code::ENTITY_DISABLED, ENTITY_DISABLED));
+    /// A question about access names nobody.
+    pub const NO_SUBJECT: Self = Self::Explained(Problem::INVALID_FIELD, Detail::Text("`subject` does not exist"));
+    /// The object has changed since the read that the write rests on.
+    pub const OVERTAKEN: Self = Self::Malformed(Message::constant(
+        Code::OVERTAKEN,
+        "somebody else has changed this at the same time: read it again, and repeat your change",
+    ));
+    /// A lease or a token cannot be renewed.
+    pub const NOT_RENEWABLE: Self =
+        Self::Malformed(Message::constant(Code::LEASE_NOT_RENEWABLE, "lease is not renewable"));
+    /// Like [`Refusal::UnsupportedPath`], where Vault does not put the text into a list.
+    pub const UNSUPPORTED_PATH_BARE: Self =
+        Self::AbsentBecause(Message::constant(Code::UNSUPPORTED_PATH, "unsupported path"));
 
     /// 400 with this text.
     pub fn malformed(text: impl Into<Cow<'static, str>>) -> Self {
-        Self::Malformed(text.into())
+        Self::Malformed(Message::from(text.into()))
+    }
+
+    /// 400 with this text, which clients tell from other mistakes by `code`.
+    pub fn malformed_as(code: Code, text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Malformed(Message::coded(code, text))
+    }
+
+    /// 403 with this text, which clients tell from other denials by `code`.
+    pub fn forbidden_as(code: Code, text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Forbidden(Message::coded(code, text))
+    }
+
+    /// 503 with this text, which clients tell from other outages by `cause`.
+    pub fn unavailable_as(cause: Code, text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Unavailable(Message::coded(cause, text))
     }
 
     /// 500; `detail` goes to the log only, and quotes no value.
@@ -220,8 +254,9 @@ impl Refusal {
 
     /// 503 for a write with an idempotency key when no more keys can be stored.
     pub fn idempotency_limit() -> Self {
-        let advice = "retry in a few minutes, or without the header";
-        Self::unavailable(format!("{IDEMPOTENCY_LIMIT}, for this token or in total: {NOTHING_CHANGED}; {advice}"))
+        let text = "too many writes with an Idempotency-Key are remembered, for this token or in total: nothing was \
+                    changed; retry in a few minutes, or without the header";
+        Self::unavailable_as(Code::IDEMPOTENCY_LIMIT, text)
     }
 
     /// A typed problem with a constant text.
@@ -232,7 +267,7 @@ impl Refusal {
     /// 409 for known harm that the request does not name. `harm` says what would be lost and gives the safe command. It
     /// holds no value, and only names that the caller may know.
     pub fn harm(harm: &str) -> Self {
-        Self::Described(Problem::NEEDS_FORCE, format!("{harm}{NEEDS_FORCE}").into())
+        Self::Described(Problem::NEEDS_FORCE, format!("{harm}{FORCE_SUFFIX}").into())
     }
 
     /// Refuses a request with [`Refusal::harm`] if anything was found, with one line for each finding.
@@ -257,7 +292,7 @@ impl Refusal {
             // HashiCorp's Agent and Proxy log in again only if they see `invalid token`. This reveals nothing new: a
             // valid token is denied with a different text anyway.
             Self::Unauthenticated => {
-                let text = format!("2 errors occurred:\n\t* {PERMISSION_DENIED}\n\t* {INVALID_TOKEN}\n\n");
+                let text = format!("2 errors occurred:\n\t* {PERMISSION_DENIED}\n\t* invalid token\n\n");
                 ErrorParts { body: Some(json!({ "errors": [text] })), ..parts }
             }
             _ => parts,
@@ -278,21 +313,22 @@ impl Refusal {
             Self::MalformedList(text) => errors(400, "INVALID_FIELD", vec![multierror(text)]),
             Self::MalformedAs500(text) => errors(500, "INVALID_FIELD", vec![multierror(text)]),
             Self::MalformedSilent => errors(400, "INVALID_FIELD", vec![]),
-            Self::UnknownRole(name) => errors(400, "INVALID_FIELD", vec![format!("{UNKNOWN_ROLE}: {name}")]),
+            Self::UnknownRole(name) => errors(400, "INVALID_FIELD", vec![format!("unknown role: {name}")]),
             Self::Unauthenticated => errors(403, "INVALID_TOKEN", vec![PERMISSION_DENIED.into()]),
             Self::Denied => errors(403, "ACCESS_DENIED", vec![multierror(PERMISSION_DENIED)]),
             Self::Forbidden(text) if text == ENTITY_DISABLED => {
                 errors(403, "ACCESS_DENIED", vec![PERMISSION_DENIED.into()])
             }
             Self::Forbidden(text) => errors(403, "ACCESS_DENIED", vec![text.to_string()]),
-            Self::LoginFailed(text) => errors(400, Problem::AUTH_FAILED.code, vec![(*text).to_owned()]),
+            Self::LoginFailed(text) => errors(400, Problem::AUTH_FAILED.code, vec![text.to_string()]),
+            Self::BoundToken(_, text) => errors(401, "INVALID_TOKEN", vec![(*text).to_owned()]),
             Self::Absent => errors(404, "SECRET_NOT_FOUND", vec![]),
             Self::AbsentBecause(text) => errors(404, "SECRET_NOT_FOUND", vec![text.to_string()]),
             Self::AbsentSilent => ErrorParts { status: 404, body: None, code: "SECRET_NOT_FOUND", retry_after: None },
             Self::NoRoute(path) => {
-                errors(404, "NO_ROUTE", vec![format!("{NO_ROUTE} \"{path}\". route entry not found.")])
+                errors(404, "NO_ROUTE", vec![format!("no handler for route \"{path}\". route entry not found.")])
             }
-            Self::UnsupportedPath => errors(404, "NO_ROUTE", vec![multierror(UNSUPPORTED_PATH)]),
+            Self::UnsupportedPath => errors(404, "NO_ROUTE", vec![multierror("unsupported path")]),
             Self::UnsupportedOperation => errors(405, "METHOD_NOT_ALLOWED", vec![multierror("unsupported operation")]),
             Self::UnsupportedOperationPublic => errors(405, "METHOD_NOT_ALLOWED", vec!["unsupported operation".into()]),
             Self::UnknownVerb => errors(405, "METHOD_NOT_ALLOWED", vec![]),
@@ -311,9 +347,9 @@ impl Refusal {
             ),
             Self::TooMany(seconds) => ErrorParts {
                 retry_after: Some(*seconds),
-                ..errors(429, "RATE_LIMITED", vec![format!("{RATE_LIMIT} quota exceeded")])
+                ..errors(429, "RATE_LIMITED", vec!["rate limit quota exceeded".into()])
             },
-            Self::Sealed => errors(503, "SEALED", vec![SEALED.into()]),
+            Self::Sealed => errors(503, "SEALED", vec!["Vault is sealed".into()]),
             Self::Unavailable(text) => {
                 ErrorParts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
             }
@@ -321,7 +357,7 @@ impl Refusal {
                 ErrorParts { retry_after: Some(1), ..errors(503, cause.code(), vec![cause.text().into()]) }
             }
             Self::NotLeader => {
-                Self::unavailable(format!("{NO_LEADER} at the moment: {NOTHING_CHANGED}; try again")).parts()
+                Self::unavailable("there is no leader at the moment: nothing was changed; try again").parts()
             }
             Self::OutcomeUnknown => Self::unavailable(outcome_unknown()).parts(),
             Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.message()]),
@@ -330,10 +366,10 @@ impl Refusal {
                 ..errors(
                     503,
                     "AUDIT_UNAVAILABLE",
-                    vec![format!("the {AUDIT_UNWRITABLE}, so {NOTHING_DONE}; free disk space for the audit directory")],
+                    vec!["the audit record could not be written, so nothing was done; free disk space for the audit directory".into()],
                 )
             },
-            Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror(INTERNAL_ERROR)]),
+            Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror("internal error")]),
             Self::Store(fault) => match &**fault {
                 Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_) => Self::Absent.parts(),
                 Fault::CasMismatch => Self::malformed(KvError::CasMismatch.to_string()).parts(),
@@ -375,7 +411,9 @@ impl Refusal {
     /// Returns whether this is audited as a denial rather than as a fault.
     pub fn is_denial(&self) -> bool {
         match self {
-            Self::Unauthenticated | Self::Denied | Self::Forbidden(_) | Self::LoginFailed(_) => true,
+            Self::Unauthenticated | Self::Denied | Self::Forbidden(_) | Self::LoginFailed(_) | Self::BoundToken(..) => {
+                true
+            }
             Self::Problem(problem)
             | Self::Explained(problem, _)
             | Self::Described(problem, _)
@@ -384,13 +422,9 @@ impl Refusal {
         }
     }
 
-    /// Returns whether a database engine lacks the role. An external store says so only in words.
+    /// Returns whether a database engine lacks the role.
     pub fn is_unknown_role(&self) -> bool {
-        match self {
-            Self::UnknownRole(_) => true,
-            Self::Store(fault) => matches!(&**fault, Fault::Invalid(text) if text.contains(UNKNOWN_ROLE)),
-            _ => false,
-        }
+        matches!(self, Self::UnknownRole(_) | Self::Store(_)) && self.specific_code() == Some(Code::UNKNOWN_ROLE)
     }
 
     /// Returns whether the error affects only one item of a request, not the others.
@@ -421,7 +455,7 @@ impl Refusal {
             | Self::MalformedSilent
             | Self::UnknownRole(_) => Problem::INVALID_FIELD,
             Self::Store(fault) => Problem::from(&**fault),
-            Self::Unauthenticated => Problem::INVALID_TOKEN,
+            Self::Unauthenticated | Self::BoundToken(..) => Problem::INVALID_TOKEN,
             Self::Denied | Self::Forbidden(_) => Problem::ACCESS_DENIED,
             Self::LoginFailed(_) => Problem::AUTH_FAILED,
             Self::Absent | Self::AbsentBecause(_) | Self::AbsentSilent | Self::NoRoute(_) | Self::UnsupportedPath => {
@@ -448,9 +482,8 @@ impl Refusal {
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Internal(text) | Self::Integrity(text) | Self::MalformedList(text) | Self::MalformedAs500(text) => {
-                f.write_str(text)
-            }
+            Self::Internal(text) | Self::Integrity(text) => f.write_str(text),
+            Self::MalformedList(text) | Self::MalformedAs500(text) => f.write_str(text),
             Self::NotLeader => f.write_str("there is no leader at the moment"),
             Self::OutcomeUnknown => f.write_str("the outcome of a write is not known"),
             Self::Sealed => f.write_str("the node is sealed"),
@@ -479,6 +512,15 @@ impl From<UriError> for Refusal {
 impl From<FieldError> for Refusal {
     fn from(error: FieldError) -> Self {
         Self::malformed(error.to_string())
+    }
+}
+
+impl From<JsonError> for Refusal {
+    fn from(error: JsonError) -> Self {
+        match error {
+            JsonError::TooComplex(_) => Self::malformed_as(Code::BODY_TOO_COMPLEX, error.to_string()),
+            JsonError::Malformed(_) => Self::malformed(error.to_string()),
+        }
     }
 }
 

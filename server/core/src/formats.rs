@@ -4,7 +4,6 @@
 //! release's, [`format::FLOOR`]. It may add one, [`build::FORMAT`], which only a new installation and
 //! `sys/cluster/formats` put in use.
 
-use keyward_api::texts::NEEDS_FORMAT;
 use keyward_node::build;
 use keyward_state::{Barrier, Draft, format};
 use keyward_storage::Reader;
@@ -29,7 +28,7 @@ pub fn is_previous(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
 pub fn require_newest(draft: &mut Draft<'_>) -> Result<(), Refusal> {
     if is_previous(draft)? {
         return Err(Refusal::malformed(format!(
-            "this {NEEDS_FORMAT} {} of the data, which is not in use yet\n\
+            "this needs format {} of the data, which is not in use yet\n\
              ask an operator to finish the upgrade with `keyward operator formats -upgrade`",
             build::FORMAT
         )));

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
-use keyward_api::texts::NOT_IN_NAMESPACES;
+use keyward_api::error::Code;
 use keyward_model::{Id, Timestamp};
 use keyward_node::limits::{BodyReservation, ReadMemory};
 use keyward_node::tls::client::ClientCertificate;
@@ -408,7 +408,7 @@ impl Head {
             && is_server_wide(&self.path)
             && named_tenant(&headers).is_some_and(|name| name != "default")
         {
-            return Err(Refusal::malformed(format!("operation {NOT_IN_NAMESPACES}")));
+            return Err(Refusal::malformed_as(Code::CLUSTER_ONLY, "operation unavailable in namespaces"));
         }
         if self.patch {
             check_patch_type(&headers)?;
@@ -658,8 +658,7 @@ impl Request {
                 .map_err(|error| Refusal::malformed(error.to_string()));
         }
         if matches!(self.operation, Operation::Update | Operation::Patch) && self.upload.is_none() {
-            let object =
-                Object::parse(&self.body, &self.json).map_err(|error| Refusal::malformed(error.to_string()))?;
+            let object = Object::parse(&self.body, &self.json)?;
             return Ok(Params::from_body(object, Check::Handler));
         }
 

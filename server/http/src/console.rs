@@ -97,7 +97,7 @@ pub async fn call_locally(worker: &Rc<Worker>, browser: Option<&Request>, call: 
         Err(refusal) => {
             let api = if is_native(parts.uri.path()) { Api::Native } else { Api::Vault };
             let refusal = pep::reject_malformed(worker, id, source, api, refusal).await;
-            error_response::vault_error(&refusal.parts()).into_response(id, false)
+            error_response::vault_error(false, &refusal).into_response(id, false)
         }
     };
 

@@ -180,7 +180,10 @@ async fn on_current_state(
                         let status = response.status().as_u16();
                         let body = response.body().whole().unwrap_or_default();
                         let is_still_unknown = last == ForwardReason::OutcomeUnknown
-                            && !idempotency::is_conclusive(status, idempotency::reports_repeat(status, body));
+                            && !idempotency::is_conclusive(
+                                status,
+                                idempotency::reports_repeat(status, response.headers(), body),
+                            );
                         if is_still_unknown {
                             return Err(Refusal::OutcomeUnknown);
                         }

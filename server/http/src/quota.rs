@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use http::HeaderMap;
-use keyward_api::texts::RATE_LIMIT;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
 use keyward_core::request::{Api, Request, error_response};
@@ -33,8 +32,8 @@ pub(super) async fn reject(worker: &Worker, request: &Request, usage: Usage) -> 
     if request.api != Api::Vault || response.status != 429 {
         return response;
     }
-    let text = format!("request path \"{}\": {RATE_LIMIT} quota exceeded", request.path);
-    ApiResponse { retry_after_s: response.retry_after_s, ..ApiResponse::bare(429, &json!({ "errors": [text] })) }
+    let text = format!("request path \"{}\": rate limit quota exceeded", request.path);
+    ApiResponse { form: ApiResponse::bare(429, &json!({ "errors": [text] })).form, ..response }
 }
 
 /// Adds the `x-ratelimit-*` headers to a response.

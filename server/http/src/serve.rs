@@ -731,7 +731,7 @@ async fn collect(
 fn rejection(refusal: &Refusal, id: Id, api: Api, head: bool) -> Response<Body> {
     let reply = match api {
         Api::Native | Api::Translated => error_response::problem(id, false, refusal),
-        Api::Vault => error_response::vault_error(&refusal.parts()),
+        Api::Vault => error_response::vault_error(false, refusal),
     };
     let response = reply.into_response(id, head);
     if *refusal == Refusal::TooLarge { closing(response) } else { response }

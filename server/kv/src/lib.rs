@@ -52,7 +52,6 @@ pub use rotation::{KeyRotation, RotationChange, RotationLock};
 pub use value::{from_members, from_stored, is_same, to_stored};
 pub use versions::{NewVersion, Written, cas_parameter};
 
-use keyward_api::texts::{CAS_MISMATCH, CAS_REQUIRED};
 use keyward_wire::fields::FieldError;
 
 /// An error of the Vault-compatible API. The message is returned to the caller with status 400.
@@ -65,13 +64,13 @@ pub enum KvError {
     #[error("error parsing check-and-set parameter")]
     CasUnreadable,
     /// `cas_required` is set and the request has no `cas`.
-    #[error("{CAS_REQUIRED} for this call")]
+    #[error("check-and-set parameter required for this call")]
     CasRequired,
     /// `options.cas` is not the current version.
-    #[error("{CAS_MISMATCH} the current version")]
+    #[error("check-and-set parameter did not match the current version")]
     CasMismatch,
     /// `metadata_cas_required` is set and the request has no `metadata_cas`.
-    #[error("metadata {CAS_REQUIRED} for this call")]
+    #[error("metadata check-and-set parameter required for this call")]
     MetadataCasRequired,
     /// `metadata_cas` is not 0 for a new key.
     #[error("metadata_cas must be 0 when creating new metadata")]

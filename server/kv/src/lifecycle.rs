@@ -3,7 +3,6 @@
 //! A method that returns an error leaves the record unchanged. Authorisation, reasons and tickets are the caller's
 //! responsibility.
 
-use keyward_api::texts::ALIAS_MISMATCH;
 use keyward_model::Timestamp;
 pub use keyward_model::secret_uri::is_alias;
 
@@ -37,7 +36,7 @@ pub enum LifecycleError {
     #[error("an alias points to the version; move it first")]
     Referenced,
     /// The alias does not point where the caller expects.
-    #[error("alias {ALIAS_MISMATCH}")]
+    #[error("alias does not point to the expected version")]
     AliasMismatch {
         /// The version that the alias points to.
         actual: Option<u64>,

@@ -2,7 +2,6 @@
 //! that predate them.
 
 use keyward_api::engines::UncoveredMount;
-use keyward_api::texts::NEEDS_FORMAT;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, SYS_READ};
@@ -92,7 +91,7 @@ fn check_members(draft: &mut Draft<'_>) -> Result<(), Refusal> {
 
     let names: Vec<String> = lacking.iter().map(|(_, row)| format!("`{}`", row.name)).collect();
     Err(Refusal::malformed(format!(
-        "this {NEEDS_FORMAT} {} of the data, which not every member knows: {}\n\
+        "this needs format {} of the data, which not every member knows: {}\n\
          upgrade keyward there, then try again; `keyward operator formats` shows what each member knows",
         build::FORMAT,
         names.join(", ")

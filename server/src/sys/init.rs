@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use keyward_api::texts::ALREADY_INITIALIZED;
+use keyward_api::error::Code;
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::{self, KeyServices};
 use keyward_cluster::root_rotation::catch_up;
@@ -179,7 +179,7 @@ fn already_initialised_error(context: &Context<'_>, kind: SealKind) -> Result<Re
     let requested = if by_service { None } else { share_config(context, "secret_shares", "secret_threshold")? };
     Ok(match requested {
         None if kind == SealKind::Shamir => invalid_config("shares must be at least one"),
-        _ => Refusal::malformed(format!("Vault is {ALREADY_INITIALIZED}")),
+        _ => Refusal::malformed_as(Code::ALREADY_INITIALIZED, "Vault is already initialized"),
     })
 }
 
@@ -262,7 +262,8 @@ async fn unseal_with(context: &Context<'_>, unseal_key: &str) -> Result<(), Refu
         && let Some(advice) = catch_up::advice(context.worker)?
     {
         // With key files alone, the text says to use this node's own, which is what failed.
-        return Err(Refusal::malformed(if text == KEY_FILE_REQUIRED { advice } else { format!("{text}\n{advice}") }));
+        let advised = if text == KEY_FILE_REQUIRED { advice } else { format!("{text}\n{advice}") };
+        return Err(Refusal::Malformed(text.reworded(advised)));
     }
 
     let Some(root) = root? else { return Ok(()) };
@@ -281,7 +282,12 @@ async fn unseal_with(context: &Context<'_>, unseal_key: &str) -> Result<(), Refu
 /// `unseal_key` is tried as a key file, then as the passphrase, and finally counts as a share.
 async fn root_key(context: &Context<'_>, seals: &Seals, unseal_key: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
-    let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY));
+    let wrong = || {
+        Refusal::malformed_as(
+            Code::WRONG_UNSEAL_KEYS,
+            format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY),
+        )
+    };
     let name = match seal_keys::seal_param(context, "with")? {
         Some(name) if name.is_key_service() => {
             return Err(Refusal::malformed(

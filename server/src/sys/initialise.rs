@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use keyward_api::texts::ALREADY_INITIALIZED;
+use keyward_api::error::Code;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
@@ -59,7 +59,7 @@ pub async fn initialise(
     // Concurrent initialisations would encrypt rows with one set of keys and store the other.
     let _turn = app.rotating.lock().await;
     if seal::installation(worker.reader())?.is_some() {
-        return Err(Refusal::malformed(format!("Vault is {ALREADY_INITIALIZED}")));
+        return Err(Refusal::malformed_as(Code::ALREADY_INITIALIZED, "Vault is already initialized"));
     }
 
     let prepared = seal::prepare(new_seal, recovery, barrier.now(), entropy)?;

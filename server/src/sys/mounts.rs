@@ -28,7 +28,6 @@ mod store;
 
 mod preflight;
 
-use keyward_api::texts;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -231,7 +230,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.internal.ui.mounts.nothing",
         pattern: "internal/ui/mounts/",
         verbs: &[Operation::Read, Operation::List, Operation::Scan, Operation::Delete],
-        handler: Handler::Sync(|_, _| Err(Refusal::AbsentBecause(texts::UNSUPPORTED_PATH.into()))),
+        handler: Handler::Sync(|_, _| Err(Refusal::UNSUPPORTED_PATH_BARE)),
         ..PREFLIGHT
     },
     Endpoint {

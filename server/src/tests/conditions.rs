@@ -48,9 +48,11 @@ impl Answer {
         self.body
     }
 
-    /// The status, and the condition that clients read from the body.
+    /// The status, and the condition that clients read.
     fn missing(&self) -> (u16, Option<Missing>) {
-        (self.status, Missing::from_body(&self.body))
+        let headers = self.headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+        let headers: http::HeaderMap = headers.collect();
+        (self.status, Missing::of(&keyward_api::error::Codes::read(self.status, &headers, &self.body)))
     }
 
     fn header(&self, name: &str) -> Option<&str> {

@@ -6,8 +6,6 @@
 mod bench;
 
 use http::HeaderValue;
-use keyward_api::conditions::Missing;
-use keyward_api::error::messages;
 use keyward_api::events::{ChangeEvent, EventDetails};
 use keyward_api::kv::SecretMetadata;
 use keyward_api::mounts::MountTable;
@@ -40,8 +38,8 @@ pub(crate) fn api_response(bytes: &[u8]) {
     let Ok(body) = serde_json::from_slice::<Value>(bytes) else { return };
     let envelope = parse::<Envelope<TokenInfo>>(&body).unwrap_or_default();
     let _limits = (envelope.auth.map(|auth| auth.limits()), envelope.data.map(|token| token.limits()));
-    let _missing = messages(&body).iter().find_map(|error| Missing::from_message(error));
-    drop((ErrorDetails::from_problem(&body), parse::<Replay>(&body).map(|replay| replay.lines(3))));
+    drop([400, 401, 403, 404, 409, 500, 503].map(|status| ErrorDetails::of_body(status, &body)));
+    drop(parse::<Replay>(&body).map(|replay| replay.lines(3)));
     drop((parse::<MountTable>(&body), parse::<SecretMetadata>(&body)));
     drop((parse::<ChangeEvent>(&body), parse::<EventDetails>(&body)));
 }

@@ -15,9 +15,9 @@ use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode};
 use keyward_api::auth::Auth;
-use keyward_api::error::messages;
+use keyward_api::error::{Code, Codes};
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, parse, tenants, texts};
+use keyward_api::{Envelope, parse, tenants};
 use keyward_model::{Clock as _, Secret, SystemClock};
 use keyward_sdk::Client;
 use keyward_sdk::time::now;
@@ -225,7 +225,7 @@ impl Exchange<'_> {
         let json: Value = serde_json::from_slice(&start).unwrap_or_default();
 
         // Sealing is how an operator stops all access.
-        if status == 503 && messages(&json).iter().any(|error| error.contains(texts::ANY_SEALED)) {
+        if status == 503 && Codes::read(503, &headers, &json).is(Code::SEALED) {
             state.with_cache(|cache| cache.invalidate(&Change::All));
         }
 

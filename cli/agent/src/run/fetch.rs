@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
+use keyward_api::error::Code;
 use keyward_api::kv::SecretVersion;
 use keyward_api::{Envelope, SecretData};
 use keyward_sdk::kv::{self, Engine, SecretPath};
@@ -185,7 +186,9 @@ fn native(
         return Reference { key: first.clone(), ..secret.clone() }.read(client, purpose);
     }
     match secret.read(client, purpose) {
-        Err(Error::Refused(refusal)) if refusal.is("ACCESS_DENIED") || refusal.is("SECRET_VERSION_DISABLED") => {
+        Err(Error::Refused(refusal))
+            if refusal.is(Code::ACCESS_DENIED) || refusal.is(Code::SECRET_VERSION_DISABLED) =>
+        {
             key_by_key(client, purpose, secret, keys, Error::Refused(refusal)).map(Some)
         }
         result => result,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Duration;
 
+use keyward_api::Hidden;
 use keyward_api::auth::Auth;
-use keyward_api::{Hidden, texts};
+use keyward_api::error::Code;
 use keyward_model::Secret;
 use keyward_sdk::time::now;
 use keyward_sdk::{Client, Error, Setting};
@@ -108,7 +109,7 @@ impl Login {
 fn explain(error: Error, origin: &str) -> Error {
     let why = if let Error::Refused(refusal) = &error { refusal.login_hint() } else { None };
     let cause = match &error {
-        Error::Refused(refusal) if refusal.mentions(texts::WRONG_SECRET_ID) => {
+        Error::Refused(refusal) if refusal.is(Code::WRONG_SECRET_ID) => {
             "the role id or the secret id is wrong, expired or used up".to_owned()
         }
         Error::Refused(refusal) if refusal.status == 403 && why.is_some() => format!("`{}` is refused", refusal.path),

@@ -1,13 +1,14 @@
 //! Collects the status of all nodes. A failed request does not stop the others.
 
 use keyward_api::cluster::Member;
+use keyward_api::error::{Code, Codes};
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
 use keyward_sdk::{Client, Fault, Target, Trust};
 use serde::de::DeserializeOwned;
 
 use super::report::split;
-use crate::error::{CLUSTER_ONLY, CliError};
+use crate::error::CliError;
 use crate::shared::peers::{clock, peer};
 use crate::shared::responses::{read_or_default, seal_status};
 
@@ -62,7 +63,7 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
 }
 
 fn is_cluster_only(error: &Failure) -> bool {
-    error.what.ends_with(CLUSTER_ONLY)
+    error.codes.is(Code::CLUSTER_ONLY)
 }
 
 /// The survey of an address that could not be queried.
@@ -151,7 +152,7 @@ fn query(client: &Client) -> Node {
 
 fn failure(error: &CliError) -> Failure {
     let cause = match error {
-        CliError::Refused(refusal) => Cause::of_refusal(refusal.status, &refusal.path, &refusal.errors),
+        CliError::Refused(refusal) => Cause::of_refusal(refusal.status, &refusal.path, &refusal.details.codes),
         CliError::Unreachable(unreachable) => match unreachable.fault {
             Fault::UnknownAuthority => Cause::UnknownAuthority,
             Fault::WrongName => Cause::WrongName,
@@ -162,7 +163,8 @@ fn failure(error: &CliError) -> Failure {
         _ => Cause::Other,
     };
     let (what, hints) = split(error);
-    Failure { what, hints, cause }
+    let codes = if let CliError::Refused(refusal) = error { refusal.details.codes.clone() } else { Codes::default() };
+    Failure { what, hints, cause, codes }
 }
 
 /// A client that accepts any certificate, and therefore has no token, header or identity. It only reads the time: a

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use keyward_api::Nullable;
+use keyward_api::error::Code;
 use keyward_api::grant_requests::{GrantItem, GrantRequest};
 use keyward_api::grants::IssuedGrants;
 use keyward_model::SecretUri;
@@ -145,14 +146,14 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
 /// Names the secrets for which a grant was denied.
 fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
-    if refusal.is("ALREADY_DONE") {
+    if refusal.is(Code::ALREADY_DONE) {
         let hint = "the response with its handle was lost; request another grant".to_owned();
         return CliError::Absent("the grant was issued but cannot be used".into(), Some(hint));
     }
 
     let denied: Vec<_> = refusal.details.items.iter().filter_map(|(at, _)| uris.get(*at)).collect();
     let denied = if denied.is_empty() { uris.iter().collect() } else { denied };
-    let is_denial = refusal.is("ACCESS_DENIED") || !refusal.details.items.is_empty();
+    let is_denial = refusal.is(Code::ACCESS_DENIED) || !refusal.details.items.is_empty();
     if refusal.status != 403 || !is_denial || lacks_mount(&refusal) {
         return CliError::Refused(refusal);
     }

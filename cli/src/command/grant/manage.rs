@@ -1,6 +1,7 @@
 //! `grant list`, `show`, `renew` and `revoke`.
 
 use clap::Args;
+use keyward_api::error::Code;
 use keyward_api::grants::{Grant, GrantPage, GrantSelector, RevokeGrantsRequest, Revoked};
 use keyward_api::parse;
 use keyward_model::SecretUri;
@@ -148,7 +149,7 @@ pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), C
 
     let response =
         client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match CliError::from(error) {
-            CliError::Refused(refusal) if refusal.is("GRANT_NOT_RENEWABLE") => {
+            CliError::Refused(refusal) if refusal.is(Code::GRANT_NOT_RENEWABLE) => {
                 let again = old.as_ref().and_then(|stored| Some(display::again(stored, &secret::read(&stored.uri)?)));
                 let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
                 CliError::Absent(format!("the grant `{id}` cannot be renewed"), Some(format!("a new one: `{again}`")))
@@ -284,7 +285,7 @@ fn absent(id: &str) -> CliError {
 
 fn unknown(error: CliError, id: &str) -> CliError {
     match error {
-        CliError::Refused(refusal) if refusal.is("GRANT_NOT_FOUND") => absent(id),
+        CliError::Refused(refusal) if refusal.is(Code::GRANT_NOT_FOUND) => absent(id),
         other => other,
     }
 }

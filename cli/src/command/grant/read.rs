@@ -1,8 +1,8 @@
 //! `grant read`: one use of a grant. The request is sent once, with no retry or fallback.
 
 use clap::Args;
+use keyward_api::error::Code;
 use keyward_api::grants::GrantedRead;
-use keyward_api::texts;
 use keyward_model::text::quoted;
 use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
@@ -177,9 +177,9 @@ enum State {
 impl State {
     fn of(error: &CliError) -> Self {
         let CliError::Refused(refusal) = error else { return Self::Unknown };
-        match refusal.details.code.as_deref() {
-            Some("GRANT_EXHAUSTED") => Self::Left(Some(0)),
-            Some("GRANT_NOT_FOUND" | "GRANT_REVOKED") => Self::Over,
+        match refusal.code() {
+            Some(Code::GRANT_EXHAUSTED) => Self::Left(Some(0)),
+            Some(Code::GRANT_NOT_FOUND | Code::GRANT_REVOKED) => Self::Over,
             _ => Self::Unknown,
         }
     }
@@ -230,28 +230,29 @@ fn explain(error: CliError, uri: &SecretUri, stored_grant: Option<&StoredGrant>)
     };
 
     let grant = |what: &str| failed(format!("the grant for `{name}` {what}"), again.clone());
-    match refusal.details.code.as_deref().unwrap_or_default() {
-        "GRANT_EXHAUSTED" => {
+    let Some(code) = refusal.code() else { return CliError::Refused(refusal) };
+    match code {
+        Code::GRANT_EXHAUSTED => {
             let count = stored_grant
                 .and_then(|stored_grant| stored_grant.max_uses)
                 .map(|max| format!(" ({max} of {max})"))
                 .unwrap_or_default();
             grant(&format!("is used up{count}"))
         }
-        "GRANT_EXPIRED" => grant("has ended"),
-        "GRANT_REVOKED" => grant("was revoked"),
-        "GRANT_NOT_FOUND" => grant("is not known to the server, or no longer"),
-        "GRANT_SUBJECT_MISMATCH" => grant("belongs to another subject: log in as the subject that requested it"),
-        "GRANT_MISMATCH" => grant("is for another secret, part of it, version or purpose"),
-        "GRANT_SUSPENDED" => failed(
+        Code::GRANT_EXPIRED => grant("has ended"),
+        Code::GRANT_REVOKED => grant("was revoked"),
+        Code::GRANT_NOT_FOUND => grant("is not known to the server, or no longer"),
+        Code::GRANT_SUBJECT_MISMATCH => grant("belongs to another subject: log in as the subject that requested it"),
+        Code::GRANT_MISMATCH => grant("is for another secret, part of it, version or purpose"),
+        Code::GRANT_SUSPENDED => failed(
             format!("the grant for `{name}` is suspended until the server can decide again"),
             "try again in a moment".into(),
         ),
-        "BINDING_DRIFT" | "BINDING_REQUIRED" => grant("is bound to a key that this command does not have"),
-        "USE_ALREADY_CONSUMED" | "ALREADY_DONE" => lost(),
-        "ACCESS_DENIED" => denied(&refusal, &name, uri),
-        "UNAVAILABLE" if refusal.errors.iter().any(|text| text.starts_with(texts::OUTCOME_UNKNOWN)) => lost(),
-        code if code.starts_with("SECRET_") && uri.engine() != Some("db") => {
+        Code::BINDING_DRIFT | Code::BINDING_REQUIRED => grant("is bound to a key that this command does not have"),
+        Code::USE_ALREADY_CONSUMED | Code::ALREADY_DONE => lost(),
+        Code::ACCESS_DENIED => denied(&refusal, &name, uri),
+        _ if refusal.is(Code::OUTCOME_UNKNOWN) => lost(),
+        _ if code.is_about_missing_secret() && uri.engine() != Some("db") => {
             let what = lower(&refusal.errors.join("; "));
             let hint = match uri.stored_path().strip_prefix("data/") {
                 Some(path) => format!("the name is without `data/`: `{}/{path}`", uri.mount()),

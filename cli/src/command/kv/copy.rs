@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use keyward_api::bulk::{BulkResponse, OperationResult, SearchRequest};
+use keyward_api::error::Code;
 use keyward_api::parse;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error, Response};
@@ -25,14 +26,14 @@ const BATCH: usize = 100;
 /// The maximum number of secrets listed per failure reason.
 const NAMED_MAX: usize = 20;
 /// The codes of failures that may pass by themselves.
-const TRANSIENT: [&str; 7] = [
-    "AUDIT_UNAVAILABLE",
-    "NO_QUORUM",
-    "PDP_UNAVAILABLE",
-    "PROVIDER_UNAVAILABLE",
-    "RATE_LIMITED",
-    "SEALED",
-    "UNAVAILABLE",
+const TRANSIENT: [Code; 7] = [
+    Code::AUDIT_UNAVAILABLE,
+    Code::NO_QUORUM,
+    Code::PDP_UNAVAILABLE,
+    Code::PROVIDER_UNAVAILABLE,
+    Code::RATE_LIMITED,
+    Code::SEALED,
+    Code::UNAVAILABLE,
 ];
 
 /// Arguments of `kv copy`.
@@ -132,7 +133,9 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let operations = [action.of(transfer, &from.to_string(), &to.to_string())];
     let response = transfer.force.send(|force| match post(client, &operations, force, false) {
         // Nothing ran. As the result of its operation, the refusal comes with its reason.
-        Err(Error::Refused(refusal)) if refusal.is("PROVIDER_NOT_SUPPORTED") => post(client, &operations, force, true),
+        Err(Error::Refused(refusal)) if refusal.is(Code::PROVIDER_NOT_SUPPORTED) => {
+            post(client, &operations, force, true)
+        }
         response => response,
     })?;
 
@@ -141,9 +144,9 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let from = trim(&transfer.from);
     let to = trim(&transfer.to);
     if !result.is_done() {
-        let hint = match result.code.as_deref() {
-            Some("SECRET_NOT_FOUND") => Some(format!("for a folder: keyward kv {} -r {from} {to}", action.to_do)),
-            Some("SECRET_VERSION_DELETED") => {
+        let hint = match result.code.as_deref().and_then(Code::parse) {
+            Some(Code::SECRET_NOT_FOUND) => Some(format!("for a folder: keyward kv {} -r {from} {to}", action.to_do)),
+            Some(Code::SECRET_VERSION_DELETED) => {
                 Some(format!("`keyward kv undelete {}` brings it back, unless it has expired", quoted(from)))
             }
             _ => None,
@@ -170,17 +173,21 @@ fn why(result: &OperationResult) -> String {
         "copied_in_part" => ". Some of its versions were copied",
         _ => "",
     };
-    if result.code.as_deref() == Some("CAS_MISMATCH") {
+    if Code::CAS_MISMATCH.matches(result.code.as_deref()) {
         let cause = "the destination exists as a deleted secret, or with a different value or history";
         return format!("{cause}; -overwrite replaces its value{stage}");
     }
     if result.status == "skipped" {
         return "not tried, because of an earlier failure".into();
     }
-    if matches!(result.code.as_deref(), Some("PROVIDER_NOT_SUPPORTED" | "SECRET_NOT_FOUND")) && !detail.is_empty() {
+    if matches!(
+        result.code.as_deref().and_then(Code::parse),
+        Some(Code::PROVIDER_NOT_SUPPORTED | Code::SECRET_NOT_FOUND)
+    ) && !detail.is_empty()
+    {
         return format!("{}{stage}", result.detail);
     }
-    if result.code.as_deref() == Some("TENANT_MOUNT_MISMATCH") {
+    if Code::TENANT_MOUNT_MISMATCH.matches(result.code.as_deref()) {
         return format!(
             "there is no mount of this name whose secrets you can use here; see `keyward secrets list`{stage}"
         );
@@ -191,7 +198,7 @@ fn why(result: &OperationResult) -> String {
 
 /// Whether the same command may get further the next time.
 fn is_worth_repeating(result: &OperationResult) -> bool {
-    let is_transient = result.code.as_deref().is_some_and(|code| TRANSIENT.contains(&code));
+    let is_transient = TRANSIENT.iter().any(|code| code.matches(result.code.as_deref()));
     is_transient || result.status == "skipped" || result.approval_id.is_some() || !result.stage.is_empty()
 }
 
@@ -228,7 +235,7 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
                 }
                 None => {
                     let title = "Its name has no URI".to_owned();
-                    let code = Some("ILLEGAL_CHARACTER".to_owned());
+                    let code = Some(Code::ILLEGAL_CHARACTER.to_string());
                     report.failed.push((name, OperationResult { title, code, ..OperationResult::default() }));
                 }
             }
@@ -266,7 +273,7 @@ impl Report {
         operation: &Value,
         result: OperationResult,
     ) -> Result<OperationResult, CliError> {
-        let is_denied = result.status == "refused" && result.code.as_deref() == Some("ACCESS_DENIED");
+        let is_denied = result.status == "refused" && Code::ACCESS_DENIED.matches(result.code.as_deref());
         if !is_denied || self.denial.is_some() {
             return Ok(result);
         }
@@ -282,10 +289,10 @@ impl Report {
     }
 
     fn add(&mut self, name: String, result: OperationResult) {
-        match (result.is_done(), result.code.as_deref()) {
+        match (result.is_done(), result.code.as_deref().and_then(Code::parse)) {
             (true, _) if result.unchanged => self.unchanged += 1,
             (true, _) => self.done += 1,
-            (_, Some("SECRET_VERSION_DELETED")) => self.deleted += 1,
+            (_, Some(Code::SECRET_VERSION_DELETED)) => self.deleted += 1,
             _ => self.failed.push((name, result)),
         }
     }

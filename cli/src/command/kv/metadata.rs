@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use keyward_api::directory::short_name;
+use keyward_api::error::ignored_parameters;
 use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
 use keyward_api::parse;
 use keyward_api::schedules::{RotationStatus, ScheduleStatus};
@@ -192,7 +193,7 @@ fn actors(version: &VersionMetadata) -> [Option<&str>; 3] {
 fn forget_warning(body: &mut Value) -> bool {
     let Some(warnings) = body["warnings"].as_array_mut() else { return false };
     let before = warnings.len();
-    warnings.retain(|warning| !warning.as_str().is_some_and(|text| text.ends_with(&format!("[{DESTROYED_BY}]"))));
+    warnings.retain(|warning| !warning.as_str().is_some_and(|text| ignored_parameters(text) == [DESTROYED_BY]));
     let was_warned = warnings.len() < before;
     if warnings.is_empty() {
         body["warnings"] = Value::Null;

@@ -1,7 +1,7 @@
 //! Explanations of failed logins.
 
+use keyward_api::error::Code;
 use keyward_api::mounts::VisibleMounts;
-use keyward_api::texts;
 use keyward_sdk::{Client, Error, Refusal};
 
 use crate::error::CliError;
@@ -11,7 +11,7 @@ use crate::shared::login::method::{Attempt, is_known, offered};
 /// without credentials tells them apart.
 pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
-    if refusal.status == 503 && refusal.mentions(texts::OUTAGE) {
+    if refusal.is(Code::LOGIN_OUTAGE) {
         return outage(attempt, &refusal);
     }
     if refusal.is_about_code() {
@@ -19,20 +19,19 @@ pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> Cl
     }
 
     let why = refusal.login_hint();
-    let has_message = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
     let who = attempt.who.as_deref().unwrap_or_default();
     match refusal.status {
-        400 if has_message(texts::WRONG_PASSWORD) || has_message(texts::WRONG_LDAP_PASSWORD) => {
+        400 if refusal.is(Code::WRONG_PASSWORD) => {
             CliError::Absent("the user name or the password is wrong".into(), why)
         }
-        400 if has_message(texts::WRONG_SECRET_ID) => {
+        400 if refusal.is(Code::WRONG_SECRET_ID) => {
             CliError::Absent("the role id or the secret id is wrong, expired or used up".into(), why)
         }
         _ if why.is_some() => CliError::Absent(format!("the login at `auth/{}/` was refused", attempt.mount), why),
-        400 if has_message(texts::MISSING_SECRET_ID) => {
+        400 if refusal.is(Code::MISSING_SECRET_ID) => {
             CliError::Absent("this role needs a secret id, and none was given".into(), None)
         }
-        500 if has_message("failed to determine alias name") => no_name(who),
+        500 if refusal.is(Code::INVALID_USER_NAME) => no_name(who),
         403 | 404 if !exists(client, attempt) => no_method(client, attempt),
         404 if attempt.who.is_some() => no_name(who),
         // Other servers record no cause.

@@ -1,7 +1,7 @@
 //! `pki init`. Each step looks first and replaces nothing, so a second run completes an interrupted one.
 
 use clap::Args;
-use keyward_api::texts::ALREADY_IN_USE;
+use keyward_api::error::Code;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
@@ -56,7 +56,7 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Init) -> R
     let body = json!({ "type": "pki", "config": { "max_lease_ttl": 10 * YEAR_S } });
     if let Err(error) = client.post(&format!("sys/mounts/{name}"), &body) {
         if let Error::Refused(refusal) = &error
-            && refusal.mentions(ALREADY_IN_USE)
+            && refusal.is(Code::PATH_IN_USE)
         {
             session.output.hint(&format!("if {name}/ is a PKI engine, the token has no rights in it; {repeat}"));
         }

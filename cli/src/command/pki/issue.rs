@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keyward_api::texts::UNKNOWN_ROLE;
+use keyward_api::error::Code;
 use keyward_platform::replacement::{Access, Readers, Replacement};
 use keyward_sdk::{Client, Error, Response};
 use serde_json::{Value, json};
@@ -123,8 +123,7 @@ fn request(client: &Client, arguments: &Issue) -> Result<Response, CliError> {
     for role in likely_roles(&name.to_ascii_lowercase()) {
         match issue(role) {
             Err(Error::Refused(refusal)) if refusal.status == 403 => denial = denial.or(Some(refusal)),
-            Err(Error::Refused(refusal)) if refusal.status == 404 => {}
-            Err(error) if error.to_string().contains(UNKNOWN_ROLE) => {}
+            Err(Error::Refused(refusal)) if refusal.status == 404 || refusal.is(Code::UNKNOWN_ROLE) => {}
             result => return Ok(result?),
         }
     }

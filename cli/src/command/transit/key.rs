@@ -1,8 +1,8 @@
 //! A key of a transit mount, and the requests that use it.
 
 use clap::Args;
+use keyward_api::error::Code;
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
-use keyward_api::texts;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error, Refusal, Response};
 use serde_json::Value;
@@ -56,7 +56,7 @@ impl KeyName {
 pub(super) fn check_mount(client: &Client, mount: &str, key: &str) -> Result<(), CliError> {
     // An entry for one key shows the mount only on that key's path.
     let found = match client.plain().get_data::<MountInfo>(&format!("{MOUNT_LOOKUP}{mount}/keys/{key}"), &[]) {
-        Err(Error::Refused(refusal)) if refusal.status == 403 && refusal.mentions(texts::PREFLIGHT) => {
+        Err(Error::Refused(refusal)) if refusal.is(Code::MOUNT_NOT_VISIBLE) => {
             let who = refusal.details.advice.as_ref().and_then(|advice| advice.who.as_deref()).unwrap_or("NAME");
             let entry = printable(&format!("{} use {}", quoted(who), quoted(&format!("{mount}/{key}"))));
             return Err(CliError::Absent(
@@ -121,23 +121,23 @@ impl Key {
     }
 
     fn explain(&self, mut refusal: Refusal, way_out: &str) -> CliError {
-        if refusal.mentions(texts::KEY_NOT_FOUND) || refusal.mentions(texts::UNKNOWN_KEY_TYPE) {
+        if refusal.is(Code::TRANSIT_KEY_NOT_FOUND) || refusal.is(Code::UNKNOWN_KEY_TYPE) {
             return self.absent();
         }
 
         // Vault limits each string of a body.
-        if refusal.status == 413 || refusal.mentions("exceeds allowed length") {
+        if refusal.status == 413 || refusal.is(Code::PAYLOAD_TOO_LARGE) {
             return CliError::Absent("the input is larger than this server accepts".into(), Some(way_out.to_owned()));
         }
 
-        if refusal.mentions(texts::NOT_AUTHENTIC) {
+        if refusal.is(Code::NOT_AUTHENTIC) {
             refusal.details.hint = Some(
                 "the ciphertext was changed, or made with another key, another -context or other -associated-data"
                     .into(),
             );
-        } else if refusal.mentions(texts::MISSING_CONTEXT) {
+        } else if refusal.is(Code::MISSING_CONTEXT) {
             refusal.details.hint = Some("give it with -context".into());
-        } else if is_denied_by_policy(&refusal) {
+        } else if refusal.acl_policy_may_help() {
             refusal.details.hint = Some(format!(
                 "it needs `update` there, and the key must exist: `keyward read {}`",
                 quoted(&self.path())
@@ -155,10 +155,4 @@ impl Key {
             Some(format!("see the keys: `keyward list {keys}`\ncreate it: `keyward write {key} type=TYPE`")),
         )
     }
-}
-
-fn is_denied_by_policy(refusal: &Refusal) -> bool {
-    refusal.status == 403
-        && !refusal.is_about_token()
-        && refusal.details.hint.as_ref().is_none_or(|hint| hint.contains("ACL policy"))
 }

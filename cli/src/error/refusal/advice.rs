@@ -1,7 +1,7 @@
 //! Denials in the words of a team: a name, a secret, and the command that allows the access.
 
+use keyward_api::error::Code;
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::texts;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Refusal;
 
@@ -43,7 +43,7 @@ pub(super) fn personalise(refusal: &Refusal, message: &mut String, hints: &mut V
     }
 
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP)
-        && refusal.mentions(texts::PREFLIGHT)
+        && refusal.is(Code::MOUNT_NOT_VISIBLE)
     {
         *message = printable(&format!("no mount for `{path}`, or {who} may do nothing there"));
         let slash = if path.contains('/') { "" } else { "/" };
@@ -60,7 +60,7 @@ pub(super) fn personalise(refusal: &Refusal, message: &mut String, hints: &mut V
 
 /// Whether the server says that a rule forbids the request. No grant lifts that, so asking a person cannot help.
 pub(crate) fn is_forbidden(refusal: &Refusal) -> bool {
-    refusal.details.hint.as_deref() == Some(texts::RULE_FORBIDS)
+    refusal.is(Code::RULE_FORBIDS)
 }
 
 /// The hints that say what to add to the command.

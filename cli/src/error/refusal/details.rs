@@ -1,7 +1,7 @@
 //! Keyward's error details: the code, a hint and the decision ID. Native endpoints send them in a problem document,
 //! Vault's paths in headers.
 
-use keyward_api::texts::IN_ACL_POLICY;
+use keyward_api::error::Code;
 use keyward_model::text::printable;
 use keyward_sdk::{Refusal, TokenSent};
 
@@ -12,14 +12,14 @@ pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
     let decision = refusal.details.decision.as_ref().filter(|_| refusal.status == 403);
     let decision = decision.map(|id| format!("why: `keyward authz explain {}`", printable(id)));
     let remedy = super::advice::remedy(refusal);
-    let hint = refusal.details.hint.as_deref().filter(|hint| remedy.is_none() || !hint.ends_with(IN_ACL_POLICY));
+    let hint = refusal.details.hint.as_deref().filter(|_| remedy.is_none() || !refusal.is(Code::NEEDS_CAPABILITY));
     hint.map(printable).into_iter().chain(super::additions(refusal)).chain(remedy).chain(decision).collect()
 }
 
 /// Whether each rejected item of a batch names no usable mount. The batch as a whole then says `ACCESS_DENIED`.
 pub(crate) fn lacks_mount(refusal: &Refusal) -> bool {
     let items = &refusal.details.items;
-    !items.is_empty() && items.iter().all(|(_, code)| code == "TENANT_MOUNT_MISMATCH")
+    !items.is_empty() && items.iter().all(|(_, code)| code == Code::TENANT_MOUNT_MISMATCH.as_str())
 }
 
 /// Explains a problem document whose code is more specific than its status.
@@ -28,23 +28,23 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
         return None;
     }
 
-    let code = refusal.details.code.as_deref()?;
-    let code = if lacks_mount(refusal) { "TENANT_MOUNT_MISMATCH" } else { code };
+    let code = refusal.details.codes.code.as_deref()?;
+    let known = if lacks_mount(refusal) { Some(Code::TENANT_MOUNT_MISMATCH) } else { refusal.code() };
     let server_message = refusal.errors.join("; ");
 
-    Some(match (code, &refusal.token) {
-        ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
+    Some(match (known, &refusal.token) {
+        (Some(Code::UNAUTHENTICATED | Code::INVALID_TOKEN), TokenSent::Yes(origin)) => {
             invalid_token(origin.as_deref(), &refusal.path)
         }
-        ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::No) => {
+        (Some(Code::UNAUTHENTICATED | Code::INVALID_TOKEN), TokenSent::No) => {
             ("this needs a token, and none was sent".into(), vec![LOG_IN.into()])
         }
-        ("ACCESS_DENIED", _) => {
+        (Some(Code::ACCESS_DENIED), _) => {
             let cause = refusal.details.detail.as_deref().filter(|_| refusal.details.items.is_empty()).map(printable);
             let hint = cause.unwrap_or_else(|| "see whose token it is: `keyward token lookup`".to_owned());
             ("the token may not do this; nothing was done".into(), vec![hint])
         }
-        ("TENANT_MOUNT_MISMATCH", _) => (
+        (Some(Code::TENANT_MOUNT_MISMATCH), _) => (
             "there is no mount of this name whose secrets you can use here".into(),
             vec![
                 "a name begins with its mount, like secret/prod/app/db".into(),
@@ -53,7 +53,7 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
                 "see what is mounted: `keyward secrets list`".into(),
             ],
         ),
-        ("SECRET_VERSION_DELETED", _) => (
+        (Some(Code::SECRET_VERSION_DELETED), _) => (
             format!("{} ({code})", lower(&server_message)),
             vec![
                 "unless it has expired, `keyward kv undelete SECRET` restores it".into(),
@@ -61,7 +61,7 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
             ],
         ),
         // The status is specific enough.
-        ("SEALED" | "RATE_LIMITED" | "PAYLOAD_TOO_LARGE", _) => return None,
+        (Some(Code::SEALED | Code::RATE_LIMITED | Code::PAYLOAD_TOO_LARGE), _) => return None,
         _ if refusal.status >= 500 => return None,
         _ => (format!("{} ({code})", lower(&server_message)), Vec::new()),
     })
@@ -89,7 +89,7 @@ mod tests {
 
     fn explained(status: u16, body: &Value, token: TokenSent) -> String {
         let errors = messages(body);
-        let details = Box::new(ErrorDetails::from_problem(body).unwrap());
+        let details = Box::new(ErrorDetails::of_body(status, body));
         let method = "POST";
         let path = "grants".to_owned();
         CliError::Refused(Refusal { status, method, path, errors, token, location: None, details }).explain()
@@ -112,6 +112,6 @@ mod tests {
             let text = explained(status, &problem(code), token);
             assert!(text.contains(needle), "{code}: {text}");
         }
-        assert_eq!(ErrorDetails::from_problem(&json!({"errors": ["x"]})), None);
+        assert_eq!(ErrorDetails::of_body(400, &json!({"errors": ["x"]})), ErrorDetails::default());
     }
 }

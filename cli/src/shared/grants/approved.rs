@@ -1,6 +1,7 @@
 //! Lets a command whose read was refused use the grant of an approved access request.
 
 use keyward_agent::run::ApprovedRead;
+use keyward_api::error::Code;
 use keyward_sdk::{Client, Error, Reference};
 
 use super::destination::USE;
@@ -26,10 +27,10 @@ pub(crate) fn find(session: &Session, client: &Client, wanted: &Reference) -> Op
         let is_lease = grant.action == secret::ISSUE_LEASE;
         let result = if is_lease { granted.lease(&client, None) } else { granted.read_value(&client, None) };
 
-        let ends = ["GRANT_EXHAUSTED", "GRANT_EXPIRED", "GRANT_REVOKED", "GRANT_NOT_FOUND"];
+        let ends = [Code::GRANT_EXHAUSTED, Code::GRANT_EXPIRED, Code::GRANT_REVOKED, Code::GRANT_NOT_FOUND];
         let left = match &result {
             Ok(_) => grant.left.map(|left| left.saturating_sub(1)),
-            Err(Error::Refused(refusal)) if ends.iter().any(|code| refusal.is(code)) => Some(0),
+            Err(Error::Refused(refusal)) if refusal.is_any(&ends) => Some(0),
             Err(_) => grant.left,
         };
         // The server's count decides, so a failure to store this one does no harm.

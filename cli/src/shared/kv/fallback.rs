@@ -1,9 +1,10 @@
 //! Changes variables in Vault or OpenBao, which lack Keyward's operations.
 
+use keyward_api::SecretData;
 use keyward_api::bulk::OperationResult;
+use keyward_api::error::Code;
 use keyward_api::kv::WriteOptions;
 use keyward_api::variables::Existing;
-use keyward_api::{SecretData, texts};
 use keyward_model::text::listed;
 use keyward_model::{Entropy as _, OsEntropy};
 use keyward_sdk::kv::{self, Engine, SecretPath};
@@ -14,7 +15,7 @@ use zeroize::Zeroizing;
 use super::folder::{self, Data};
 use super::given::patch_on_server;
 use super::operation::{self, Edit, Verb};
-use super::update::{self, Changes, GENERATED_DIGITS, KEY_EXISTS, OUTDATED};
+use super::update::{self, Changes, GENERATED_DIGITS};
 use super::variable::Variable;
 use crate::error::CliError;
 use crate::session::Session;
@@ -51,7 +52,8 @@ pub(crate) fn edit(session: &mut Session, client: &Client, secret: &SecretPath, 
 
         if !conflicts.is_empty() {
             let detail = format!("the value differs for {}", listed(conflicts));
-            let refusal = OperationResult { code: Some(KEY_EXISTS.into()), detail, ..OperationResult::default() };
+            let refusal =
+                OperationResult { code: Some(Code::KEY_EXISTS.to_string()), detail, ..OperationResult::default() };
             update::check(&secret.name(), &refusal)?;
         }
         Ok(changes)
@@ -77,9 +79,13 @@ pub(crate) fn write(
     }
 
     let response = match patch_or_put(client, secret, number, changes) {
-        Err(CliError::Refused(refusal)) if refusal.mentions(texts::ANY_CAS) => {
+        Err(CliError::Refused(refusal)) if refusal.is_any(&[Code::CAS_MISMATCH, Code::CAS_REQUIRED]) => {
             let detail = "somebody else has written first; try again".to_owned();
-            return Ok(OperationResult { code: Some(OUTDATED.into()), detail, ..OperationResult::default() });
+            return Ok(OperationResult {
+                code: Some(Code::CAS_MISMATCH.to_string()),
+                detail,
+                ..OperationResult::default()
+            });
         }
         response => response?,
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyward_api::bulk::{OperationResult, SearchPage, SearchRequest};
+use keyward_api::error::Code;
 use keyward_api::parse;
 use keyward_api::variables::Existing;
 use keyward_model::text::printable;
@@ -15,7 +16,7 @@ use crate::error::CliError;
 use crate::terminal::output::Output;
 
 /// The code of a secret that does not exist.
-pub(crate) const NOT_FOUND: &str = "SECRET_NOT_FOUND";
+pub(crate) const NOT_FOUND: &str = Code::SECRET_NOT_FOUND.as_str();
 /// The largest number that the server's own API takes: 2^53 - 1.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyward_api::bulk::OperationResult;
+use keyward_api::error::Code;
 use keyward_api::variables::{EditedKeys, Existing, VariableName};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::{Engine, SecretPath};
@@ -19,10 +20,6 @@ use crate::shared::project;
 use crate::terminal::input;
 use crate::terminal::text::escaped;
 
-/// The code of a write whose expected version is no longer current.
-pub(crate) const OUTDATED: &str = "CAS_MISMATCH";
-/// The code of a change that would replace a different value.
-pub(crate) const KEY_EXISTS: &str = "KEY_EXISTS";
 /// The hexadecimal digits of a generated value.
 pub(crate) const GENERATED_DIGITS: usize = 64;
 /// How often a change is decided again because somebody else has written first.
@@ -179,7 +176,7 @@ pub(crate) fn apply(
             Some(result) => result,
             None => fallback::write(session, client, secret, number, &before, &changes)?,
         };
-        if result.code.as_deref() != Some(OUTDATED) || retries == RETRIES_MAX {
+        if !Code::CAS_MISMATCH.matches(result.code.as_deref()) || retries == RETRIES_MAX {
             return report(session, secret, &result);
         }
         retries += 1;
@@ -213,7 +210,10 @@ pub(crate) fn edit(
     let result = result.map_err(|error| name_the_rights(error, secret))?;
 
     // In a copy, the source may be the deleted one.
-    let is_deleted = matches!(result.code.as_deref(), Some("SECRET_VERSION_DELETED" | "SECRET_VERSION_DESTROYED"));
+    let is_deleted = matches!(
+        result.code.as_deref().and_then(Code::parse),
+        Some(Code::SECRET_VERSION_DELETED | Code::SECRET_VERSION_DESTROYED)
+    );
     if is_deleted && !change.recreate {
         live(secret, subkeys(client, secret)?.unwrap_or_default())?;
     }
@@ -243,11 +243,11 @@ pub(crate) fn check(name: &str, result: &OperationResult) -> Result<(), CliError
     }
 
     let cause = if result.detail.is_empty() { crate::error::lower(&result.title) } else { result.detail.clone() };
-    let hint = match result.code.as_deref() {
-        Some("SECRET_KEY_NOT_FOUND") => {
+    let hint = match result.code.as_deref().and_then(Code::parse) {
+        Some(Code::SECRET_KEY_NOT_FOUND) => {
             Some("`keyward history` lists the changes, and `keyward unset` removes a variable".into())
         }
-        Some(KEY_EXISTS) => {
+        Some(Code::KEY_EXISTS) => {
             Some("nothing was changed; -replace takes the new values, and -keep the present ones".into())
         }
         _ => None,
@@ -334,7 +334,7 @@ pub(crate) fn reserved<'a>(
 fn name_the_rights(mut error: CliError, secret: &SecretPath) -> CliError {
     if !error.names_remedy()
         && let CliError::Refused(refusal) = &mut error
-        && refusal.is("ACCESS_DENIED")
+        && refusal.is_policy_denial()
     {
         refusal.details.hint.get_or_insert_with(|| {
             format!(

@@ -1,6 +1,7 @@
 //! Deletes, copies, moves and undoes one variable.
 
 use keyward_api::bulk::OperationResult;
+use keyward_api::error::Code;
 use keyward_api::variables::EditedKeys;
 use keyward_model::text::printable;
 use keyward_sdk::kv::{Engine, SecretPath};
@@ -143,7 +144,7 @@ impl Variable {
             return fallback::copy(session, client, self, to, is_move, overwrites);
         };
 
-        if result.code.as_deref() == Some(update::KEY_EXISTS) {
+        if Code::KEY_EXISTS.matches(result.code.as_deref()) {
             return Err(to.has_another_value());
         }
         if result.stage == "copied" {

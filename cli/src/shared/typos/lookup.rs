@@ -1,7 +1,7 @@
 //! Finds out whether a name exists, without reading a value, using up a token or causing a denial by its policies.
 
+use keyward_api::error::Code;
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::texts;
 use keyward_model::secret_uri::Pointer;
 use keyward_model::text::quoted;
 use keyward_sdk::kv::{self, Engine, SecretPath};
@@ -104,7 +104,7 @@ impl Lookup {
     fn lease(&self, kind: Kind, id: &str) -> Option<String> {
         self.require("update", LEASES)?;
         let Err(Error::Refused(refusal)) = self.client.put(LEASES, &json!({"lease_id": id})) else { return None };
-        if refusal.errors != [texts::INVALID_LEASE] {
+        if !refusal.is(Code::LEASE_NOT_FOUND) {
             return None;
         }
 

@@ -1,7 +1,5 @@
 //! Compares the parameters of a request with those that its endpoint declares.
 
-use keyward_api::texts::{UNKNOWN_PARAMETER, UNRECOGNIZED};
-
 use super::schema::{Field, Support, Type};
 use super::{FieldError, Input, Params, Source, coerce};
 use crate::gotext::quote;
@@ -83,7 +81,7 @@ impl Params<'_> {
         let (unknown, overridden): (Vec<_>, Vec<_>) = unused.partition(|name| Field::named(fields, name).is_none());
         let mut warnings = Vec::new();
         if !unknown.is_empty() {
-            warnings.push(format!("Endpoint ignored these {UNRECOGNIZED} parameters: [{}]", unknown.join(" ")));
+            warnings.push(format!("Endpoint ignored these unrecognized parameters: [{}]", unknown.join(" ")));
         }
 
         if !overridden.is_empty() {
@@ -195,7 +193,7 @@ fn misspelling(unknown: &str, input: Input<'_>, fields: &[Field]) -> Option<Stri
             && (field.restricts || is_set(input))
     };
     let meant = Field::find(fields, &is_meant)?;
-    Some(format!("{UNKNOWN_PARAMETER} {}: did you mean \"{}\"?", quote(unknown), meant.name))
+    Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
 }
 
 fn misspelt_member(field: &Field, input: Input<'_>) -> Option<String> {
@@ -235,7 +233,7 @@ fn no_others(fields: &[Field]) -> Option<String> {
 
 /// The message for a parameter that is not among the `known` ones.
 pub fn unknown_parameter(known: &[&str]) -> String {
-    format!("{UNKNOWN_PARAMETER}: this endpoint takes [{}]", known.join(", "))
+    format!("unknown parameter: this endpoint takes [{}]", known.join(", "))
 }
 
 fn is_near(declared: &str, given: &str) -> bool {

@@ -130,8 +130,8 @@ impl KeyVersion {
         let key = derived.as_ref().map(|key| key.expose().as_slice());
         self.with_cipher(key, |cipher| cipher.open(nonce, associated_data, plaintext.expose_mut()))?
             .ok_or(match self.parameters.key_type {
-                KeyType::Aes128Gcm96 | KeyType::Aes256Gcm96 => "cipher: message authentication failed",
-                _ => "chacha20poly1305: message authentication failed",
+                KeyType::Aes128Gcm96 | KeyType::Aes256Gcm96 => crate::error::AES_NOT_AUTHENTIC,
+                _ => crate::error::CHACHA_NOT_AUTHENTIC,
             })
             .map_err(KeyError::invalid)?;
         Ok(plaintext)

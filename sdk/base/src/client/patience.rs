@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_model::OsEntropy;
 
 use crate::time::{Backoff, now, pause};
@@ -124,22 +124,16 @@ impl Client {
         let is_failover = match error {
             Error::Refused(refusal) if refusal.status == 429 => {
                 // Lockouts and the health of a standby have this status too.
-                let is_rate_limit =
-                    refusal.is("RATE_LIMITED") || refusal.mentions(texts::RATE_LIMIT) || refusal.errors.is_empty();
+                let is_rate_limit = refusal.is(Code::RATE_LIMITED) || refusal.errors.is_empty();
                 return (is_rate_limit && refusal.path != "sys/health").then_some(RATE_LIMIT_WAIT_MAX);
             }
             _ if self.is_lost(error) => is_read && progress.was_served,
             // A node is briefly sealed after a restart. A single server that is found sealed needs its operator.
-            Error::Refused(refusal) if refusal.is("SEALED") || refusal.mentions(texts::SEALED) => {
+            Error::Refused(refusal) if refusal.is(Code::SEALED) => {
                 progress.failing_since.is_some() || (progress.was_served && self.failover.is_some())
             }
             Error::Refused(refusal) => {
-                // The native API gives a detail for every cause but a missing leader.
-                let was_not_started =
-                    (refusal.details.is_problem && refusal.is("UNAVAILABLE") && refusal.details.detail.is_none())
-                        || refusal.mentions(texts::NO_LEADER)
-                        || refusal.mentions("active cluster node not found");
-                was_not_started || (is_read && refusal.mentions(texts::ANY_LEADER))
+                refusal.is(Code::NO_LEADER) || (is_read && refusal.is_any(&[Code::NODE_UNFIT, Code::LEADERSHIP_LOST]))
             }
             Error::Unreachable(failure) => {
                 progress.was_served && matches!(failure.fault, Fault::ConnectionRefused | Fault::UnknownHost)

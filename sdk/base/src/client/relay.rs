@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, EXPECT};
+use keyward_api::error::Code;
 use keyward_api::relay::{
     DESTINATIONS_PATH, Destinations, DestinationsRequest, Frame, MEDIA_TYPE, PING_INTERVAL, RequestHead, STREAM_PATH,
 };
@@ -103,11 +104,11 @@ impl Relay {
                     release();
                     return RelayBody::read_head(Arc::clone(&self.client), response, head.method == "HEAD").await;
                 }
-                Err(Error::Refused(refusal)) if may_retry && refusal.is("USE_DPOP_NONCE") => may_retry = false,
+                Err(Error::Refused(refusal)) if may_retry && refusal.is(Code::USE_DPOP_NONCE) => may_retry = false,
                 Err(Error::Unreachable(failure)) if other_nodes > 0 && !failure.fault.may_have_sent() => {
                     other_nodes -= 1
                 }
-                Err(Error::Refused(refusal)) if other_nodes > 0 && refusal.is("SEALED") => other_nodes -= 1,
+                Err(Error::Refused(refusal)) if other_nodes > 0 && refusal.is(Code::SEALED) => other_nodes -= 1,
                 Err(error) => return Err(error),
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use backon::{BlockingRetryable as _, ConstantBuilder};
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_model::{Id, OsEntropy};
 
 use crate::time::pause;
@@ -39,16 +39,16 @@ pub(super) fn write<T>(
 
 /// Returns whether Keyward accepted the write but does not know whether it was applied.
 fn is_outcome_unknown(refusal: &Refusal) -> bool {
-    refusal.status == 503 && refusal.errors.iter().any(|text| text.starts_with(texts::OUTCOME_UNKNOWN))
+    refusal.is(Code::OUTCOME_UNKNOWN)
 }
 
 /// Returns whether Keyward rejected the write because it stores too many idempotency keys.
 fn is_key_store_full(refusal: &Refusal) -> bool {
-    refusal.status == 503 && refusal.errors.iter().any(|text| text.starts_with(texts::IDEMPOTENCY_LIMIT))
+    refusal.is(Code::IDEMPOTENCY_LIMIT)
 }
 
 /// Returns whether the error is about the idempotency key: its write was already applied, or the key belongs to another
 /// request.
 fn is_conclusive(refusal: &Refusal) -> bool {
-    refusal.status == 422 || (refusal.status == 409 && refusal.mentions(texts::TAKEN_BEFORE))
+    refusal.status == 422 || refusal.is(Code::ALREADY_DONE)
 }

@@ -1,10 +1,9 @@
 //! Error responses of the server.
 
+use http::HeaderMap;
 use keyward_api::conditions::Missing;
 use keyward_api::denial::Advice;
-use keyward_api::error::Problem;
-use keyward_api::mfa::{LOCKED, NOT_ENROLLED, WRONG_CODE};
-use keyward_api::texts;
+use keyward_api::error::{Code, Codes, DECISION_HEADER, HINT_HEADER, Problem};
 use serde_json::Value;
 
 /// An HTTP error response.
@@ -39,9 +38,9 @@ pub enum TokenSent {
 /// Details of an error response. All are optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErrorDetails {
-    /// Its stable code, such as `GRANT_EXHAUSTED`.
-    pub code: Option<String>,
-    /// The cause, if a problem document gives one beside its title.
+    /// Its stable code, such as `GRANT_EXHAUSTED`, and its cause.
+    pub codes: Codes,
+    /// The description that a problem document gives beside its title.
     pub detail: Option<String>,
     /// A hint, such as `needs the purpose charge`.
     pub hint: Option<String>,
@@ -56,19 +55,36 @@ pub struct ErrorDetails {
 }
 
 impl Refusal {
-    /// Whether the error has this stable code.
-    pub fn is(&self, code: &str) -> bool {
-        self.details.code.as_deref() == Some(code)
+    /// Whether the error has this code or cause.
+    pub fn is(&self, code: Code) -> bool {
+        self.details.codes.is(code)
     }
 
-    /// Whether one of the server's messages contains `text`.
-    pub fn mentions(&self, text: &str) -> bool {
-        self.errors.iter().any(|error| error.contains(text))
+    /// Whether the error has one of these codes or causes.
+    pub fn is_any(&self, codes: &[Code]) -> bool {
+        self.details.codes.is_any(codes)
+    }
+
+    /// The code, if this release knows it.
+    pub fn code(&self) -> Option<Code> {
+        self.details.codes.known()
     }
 
     /// Whether the code of a second factor was refused or is lacking. The server's message says why.
     pub fn is_about_code(&self) -> bool {
-        [WRONG_CODE, LOCKED, NOT_ENROLLED, texts::ENFORCEMENT_UNMET].iter().any(|text| self.mentions(text))
+        self.is_any(&[Code::MFA_CODE_WRONG, Code::MFA_LOCKED, Code::MFA_NOT_ENROLLED, Code::MFA_ENFORCEMENT_UNMET])
+    }
+
+    /// Whether policies or rules deny the request of a valid token.
+    pub fn is_policy_denial(&self) -> bool {
+        let by_policy = [Code::NEEDS_CAPABILITY, Code::ACL_POLICY_DENIES, Code::RULE_FORBIDS];
+        self.is(Code::ACCESS_DENIED) && self.details.codes.cause.is_none_or(|cause| by_policy.contains(&cause))
+    }
+
+    /// Whether a line in an ACL policy may lift this denial. None overrides a rule that forbids the request.
+    pub fn acl_policy_may_help(&self) -> bool {
+        self.is_policy_denial()
+            && (self.details.hint.is_none() || self.is_any(&[Code::NEEDS_CAPABILITY, Code::ACL_POLICY_DENIES]))
     }
 
     /// For a refused login: the command with which an administrator sees the cause.
@@ -84,39 +100,39 @@ impl Refusal {
 
     /// The second factor or ticket that would permit the request.
     pub fn missing(&self) -> Option<Missing> {
-        let by_text = || self.errors.iter().find_map(|error| Missing::from_message(error));
-        self.details
-            .code
-            .as_deref()
-            .and_then(Missing::from_code)
-            .or_else(by_text)
-            .filter(|_| matches!(self.status, 401 | 403))
+        Missing::of(&self.details.codes)
     }
 
-    /// Returns whether the server rejected the token itself, regardless of policy. Only policy denials are wrapped in a
-    /// one-element error list ("1 error occurred").
+    /// Returns whether one of Vault's paths rejected the token itself, regardless of policy.
     pub fn is_about_token(&self) -> bool {
-        let bare = self.mentions(texts::PERMISSION_DENIED) && !self.mentions(texts::ONE_ERROR);
-        self.status == 403 && (bare || self.mentions(texts::BAD_TOKEN) || self.mentions(texts::INVALID_TOKEN))
+        let about_token = [Code::INVALID_TOKEN, Code::CALLER_REJECTED, Code::ENTITY_DISABLED, Code::TOKEN_NOT_FOUND];
+        self.status == 403 && !self.details.is_problem && self.is_any(&about_token)
     }
 }
 
 impl ErrorDetails {
-    /// Reads the headers that Keyward adds to errors on Vault's paths.
-    pub(crate) fn from_headers(field: impl Fn(&str) -> Option<String>) -> Self {
-        let code = field("keyward-code");
-        let hint = field("keyward-hint");
-        let decision = field("keyward-decision");
-        // Errors of Vault's API have no code, so only the challenge of RFC 9449 asks for a nonce there.
-        let needs_nonce = || field("www-authenticate").is_some_and(|challenge| challenge.contains("use_dpop_nonce"));
-        let code = code.or_else(|| needs_nonce().then(|| "USE_DPOP_NONCE".to_owned()));
-        Self { code, hint, decision, ..Self::default() }
+    /// Reads an error response of any API. `body` is null unless it is JSON.
+    pub fn read(status: u16, headers: &HeaderMap, body: &Value) -> Self {
+        let common = Self {
+            codes: Codes::read(status, headers, body),
+            advice: Advice::from_headers(headers),
+            ..Self::default()
+        };
+        match Problem::from_body(body) {
+            Some(Problem { detail, hint, decision_id, errors, .. }) => {
+                let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();
+                Self { detail, hint, decision: decision_id, items, is_problem: true, ..common }
+            }
+            None => {
+                let [hint, decision] =
+                    [HINT_HEADER, DECISION_HEADER].map(|name| headers.get(name)?.to_str().ok().map(str::to_owned));
+                Self { hint, decision, ..common }
+            }
+        }
     }
 
-    /// Reads a problem document; `None` if the body is not one of Keyward's.
-    pub fn from_problem(body: &Value) -> Option<Self> {
-        let Problem { code, detail, hint, decision_id, errors, .. } = Problem::from_body(body)?;
-        let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();
-        Some(Self { code, detail, hint, decision: decision_id, items, is_problem: true, advice: None })
+    /// The details of an error that has only this body.
+    pub fn of_body(status: u16, body: &Value) -> Self {
+        Self::read(status, &HeaderMap::new(), body)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyward_api::texts;
+use keyward_api::error::{Code, Codes};
 use keyward_model::text::printable;
 use keyward_sdk::{Authority, Fault, Unreachable, diagnose};
 use reqwest::Response;
@@ -15,20 +15,6 @@ use crate::{Error, ErrorKind};
 /// A longer body is not taken for an error document.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const RETRY_AFTER_S_MAX: u64 = 3600;
-
-/// Errors on Vault's paths have no code. These texts stand for one.
-const CODES: [(u16, &str, &str); 8] = [
-    (400, texts::CAS_MISMATCH, "CAS_MISMATCH"),
-    (400, texts::ALIAS_MISMATCH, "ALIAS_CAS_MISMATCH"),
-    (401, texts::DPOP_NONCE_NEEDED, "USE_DPOP_NONCE"),
-    (401, texts::DPOP_PROOF_INVALID, "INVALID_DPOP_PROOF"),
-    (403, texts::INVALID_TOKEN, "INVALID_TOKEN"),
-    (409, texts::TAKEN_BEFORE, "ALREADY_DONE"),
-    (429, "", "RATE_LIMITED"),
-    (503, texts::SEALED, "SEALED"),
-];
-const CODES_WITHOUT_EFFECT: [&str; 3] = ["EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED", "REPLAY_STORE_FULL"];
-const TEXTS_WITHOUT_EFFECT: [&str; 3] = [texts::NOTHING_CHANGED, texts::NOTHING_DONE, texts::IDEMPOTENCY_LIMIT];
 
 pub(super) struct Failure {
     pub(super) error: Error,
@@ -111,10 +97,12 @@ impl Failure {
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let mut failure = match Document::parse(body).filter(|_| status >= 300) {
             Some(mut document) => {
-                document.code = document.code.or_else(|| header("keyward-code"));
+                let mut codes =
+                    Codes::read(status, response.headers(), &serde_json::from_slice(body).unwrap_or_default());
+                codes.code = document.code.take().or(codes.code);
                 document.hint = document.hint.or_else(|| header("keyward-hint"));
                 document.decision_id = document.decision_id.or_else(|| header("keyward-decision"));
-                Self::of_document(node, status, document)
+                Self::of_document(node, status, document, codes)
             }
             None => {
                 let text = format!("{} responded {status} with a body that is not the expected JSON", node.address);
@@ -128,31 +116,30 @@ impl Failure {
         failure
     }
 
-    fn of_document(node: &Node, status: u16, document: Document) -> Self {
+    fn of_document(node: &Node, status: u16, document: Document, codes: Codes) -> Self {
         let text = document.text();
-        let implied = CODES.iter().find(|(known, part, _)| *known == status && text.contains(part));
-        let code = document.code.or_else(|| implied.map(|(.., code)| (*code).to_owned()));
-        let kind = match (status, code.as_deref()) {
-            (401, _) | (403, Some("INVALID_TOKEN")) => ErrorKind::Unauthenticated,
+        let kind = match (status, codes.known()) {
+            (401, _) | (403, Some(Code::INVALID_TOKEN)) => ErrorKind::Unauthenticated,
             (403, _) => ErrorKind::Denied,
             (404 | 410, _) => ErrorKind::NotFound,
-            (409, _) | (400, Some("CAS_MISMATCH" | "ALIAS_CAS_MISMATCH")) => ErrorKind::Conflict,
+            (409, _) | (400, Some(Code::CAS_MISMATCH | Code::ALIAS_CAS_MISMATCH)) => ErrorKind::Conflict,
             (408 | 429 | 500 | 502..=599, _) => ErrorKind::Unavailable,
             _ => ErrorKind::Invalid,
         };
 
-        let effect = match code.as_deref() {
-            Some("SEALED" | "RATE_LIMITED") => Effect::NotTaken,
-            Some(code) if CODES_WITHOUT_EFFECT.contains(&code) => Effect::Denied,
-            _ if TEXTS_WITHOUT_EFFECT.iter().any(|part| text.contains(part)) => Effect::Denied,
-            _ => Effect::Possible,
+        let effect = if status == 429 || codes.is(Code::SEALED) {
+            Effect::NotTaken
+        } else if codes.had_no_effect() {
+            Effect::Denied
+        } else {
+            Effect::Possible
         };
 
-        let is_final = status >= 500 && (document.retryable == Some(false) || text.contains(texts::STORE_UNCONFIRMED));
-        let name = code.as_deref().map(|code| format!(" {}", printable(code))).unwrap_or_default();
+        let is_final = status >= 500 && (document.retryable == Some(false) || codes.is(Code::STORE_UNCONFIRMED));
+        let name = codes.code.as_deref().map(|code| format!(" {}", printable(code))).unwrap_or_default();
         let separator = if text.is_empty() { "" } else { ": " };
         let mut error = Error::new(kind, format!("{} responded {status}{name}{separator}{text}", node.address));
-        error.0.code = code;
+        error.0.code = codes.code;
         error.0.hint = document.hint;
         error.0.request_id = document.request_id;
         error.0.decision_id = document.decision_id;

@@ -9,7 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use keyward_api::directory::LoginKey;
-use keyward_api::texts::{MISSING_SECRET_ID, ROLE_GONE, WRONG_SECRET_ID};
+use keyward_api::error::Code;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::metrics::Cache;
@@ -108,7 +109,10 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
     let role = rows::role(draft, mount.id, name)?;
     let settings = |role: Role| role.token.with_policies_of(token);
     role.map(settings).ok_or_else(|| {
-        Refusal::MalformedAs500(format!("failed to renew entry: role {} {ROLE_GONE}", gotext::quote(name)).into())
+        Refusal::MalformedAs500(Message::coded(
+            Code::ROLE_DELETED,
+            format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)),
+        ))
     })
 }
 
@@ -163,7 +167,8 @@ fn check(
     request: &LoginRequest,
     now: Timestamp,
 ) -> Result<Authenticated, Refusal> {
-    let wrong = |cause: &str| causes::reject(context, Refusal::LoginFailed(WRONG_SECRET_ID), cause);
+    let refusal = || Refusal::LoginFailed(Message::constant(Code::WRONG_SECRET_ID, "invalid role or secret ID"));
+    let wrong = |cause: &str| causes::reject(context, refusal(), cause);
     let role = rows::role_by_id(rows, mount, &request.role_id)?;
     if role.is_none() {
         rows::dummy_lookup(rows, mount)?;
@@ -177,7 +182,7 @@ fn check(
     }
 
     if request.secret_id.expose().is_empty() {
-        return Err(Refusal::malformed(MISSING_SECRET_ID));
+        return Err(Refusal::malformed_as(Code::MISSING_SECRET_ID, "missing secret_id"));
     }
 
     // The secret ID is looked up before an unknown role is refused, so that both take the same time.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
@@ -28,7 +29,8 @@ use crate::remote::unavailable_or;
 use crate::text::quoted;
 
 /// The error for every invalid certificate or role.
-const INVALID_CERTIFICATE: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
+const INVALID_CERTIFICATE: Refusal =
+    Refusal::LoginFailed(Message::new("invalid certificate or no client certificate supplied"));
 /// Token metadata key that holds the role name.
 pub(super) const ROLE_METADATA_KEY: &str = "cert_name";
 

@@ -1,6 +1,7 @@
 //! `entity-alias`: the names of entities in auth methods.
 
 use keyward_approvals::administration::{Administrator, Target};
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::unused_name;
 use keyward_core::identity::subjects::records::{Alias, AliasName, Entity};
@@ -29,8 +30,7 @@ const FIELDS: &[Field] = &[
     Field::text("external_id").harmless("Keyward finds nothing by it"),
     Field::text("issuer").harmless("Keyward finds nothing by it"),
 ];
-const NOT_NAMED: Refusal =
-    Refusal::Malformed(std::borrow::Cow::Borrowed("'id' or 'mount_accessor' and 'name' must be provided"));
+const NOT_NAMED: Refusal = Refusal::Malformed(Message::new("'id' or 'mount_accessor' and 'name' must be provided"));
 
 /// The entity alias endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[

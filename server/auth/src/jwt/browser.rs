@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use keyward_api::texts::OUTAGE;
+use keyward_api::error::Code;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, causes};
@@ -55,7 +56,10 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refus
     }
 
     let advice = "log in with a fallback password; the server's log has the cause";
-    let down = Refusal::unavailable(format!("the OIDC provider is not available; during an {OUTAGE}, {advice}"));
+    let down = Refusal::unavailable_as(
+        Code::LOGIN_OUTAGE,
+        format!("the OIDC provider is not available; during an outage, {advice}"),
+    );
     let document = reachable(context, &config).await.map_err(|error| causes::reject(context, down, &error.cause))?;
     let mut url = document.issuer.provider.as_ref().ok_or(Refusal::malformed(NO_CLIENT))?.authorization.clone();
 
@@ -81,7 +85,7 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refus
 pub(super) async fn callback<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let config = login::config(context)?;
     let state = State::resume(context, &config.public)?.ok_or_else(|| {
-        let response = Refusal::LoginFailed("Vault login failed. Expired or missing OAuth state.");
+        let response = Refusal::LoginFailed(Message::new("Vault login failed. Expired or missing OAuth state."));
         causes::reject(context, response, "the state is unknown or has expired, or the client_nonce differs")
     })?;
 

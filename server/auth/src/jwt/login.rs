@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::identity::subjects::records::{AliasName, OTHER_NAME_KEY};
@@ -27,13 +28,13 @@ use crate::remote::unavailable_or;
 use crate::text::quoted;
 
 /// The error for every invalid token or role.
-const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
+const INVALID_TOKEN: Refusal = Refusal::LoginFailed(Message::new(
     "error validating token: the token or the role is not accepted; the server's log has the cause",
-);
+));
 /// The provider vouches for the account, so its owner may learn this cause.
-const UNVERIFIED: Refusal = Refusal::LoginFailed(
+const UNVERIFIED: Refusal = Refusal::LoginFailed(Message::new(
     "error validating token: your provider has not verified your address; verify it there, or ask an administrator",
-);
+));
 /// Maximum number of groups in a token. Each is looked up while other writes wait.
 const GROUPS_MAX: usize = 1000;
 /// The longest e-mail address (RFC 5321).

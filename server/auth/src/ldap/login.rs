@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use keyward_api::Hidden;
-use keyward_api::texts::OUTAGE;
+use keyward_api::error::Code;
 use keyward_connectors::ldap::Password;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::subjects::identity::Identity;
@@ -208,10 +209,11 @@ fn names(token: &Token) -> (&str, &str) {
 fn refusal(fault: &Fault) -> Refusal {
     const NO_CONNECTION: &str = "ldap operation failed: failed to connect to LDAP server";
     match fault {
-        Fault::Outage(_) => {
-            Refusal::unavailable(format!("{NO_CONNECTION}; the server's log has the cause of the {OUTAGE}"))
-        }
-        Fault::Setup(_) => Refusal::LoginFailed("ldap operation failed; the server's log has the cause"),
+        Fault::Outage(_) => Refusal::unavailable_as(
+            Code::LOGIN_OUTAGE,
+            format!("{NO_CONNECTION}; the server's log has the cause of the outage"),
+        ),
+        Fault::Setup(_) => Refusal::LoginFailed(Message::new("ldap operation failed; the server's log has the cause")),
         Fault::Missing(_) | Fault::User(_) | Fault::Password(_) => INVALID_CREDENTIALS,
         Fault::Local(refusal) => refusal.clone(),
     }

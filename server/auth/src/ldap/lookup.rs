@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use keyward_api::error::Code;
 use keyward_api::login_test::Step;
-use keyward_api::texts;
 use keyward_connectors::ldap::{Entry, Password, SUCCESS};
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::lockout;
@@ -16,7 +17,8 @@ use super::directory::{self, Connection, DIRECTORY_GROUPS_MAX, Fault, NO_SUCH_OB
 use super::syntax::{self, NAME_MARK, NameClause, escape_dn, escape_filter, without_extra_spaces};
 
 /// The error for an unknown name as for a wrong password.
-pub(super) const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed(texts::WRONG_LDAP_PASSWORD);
+pub(super) const INVALID_CREDENTIALS: Refusal =
+    Refusal::LoginFailed(Message::constant(Code::WRONG_PASSWORD, "invalid credentials"));
 /// The longest name of a user.
 const USERNAME_BYTES_MAX: usize = 256;
 /// The most further login names of an entry. Each takes a search.

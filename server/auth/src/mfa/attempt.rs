@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyward_api::error::Code as ErrorCode;
 use keyward_api::mfa::{LOCKED, WRONG_CODE};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
@@ -137,10 +138,16 @@ pub(super) fn audit_object(is_recovery_code: bool) -> Option<&'static str> {
 
 /// One text for a wrong code and a used one, so that a guess does not learn that it was right.
 pub(super) fn wrong_code() -> Refusal {
-    Refusal::Forbidden(format!("{WRONG_CODE}: wait for the next one, and check the clock of your device").into())
+    Refusal::forbidden_as(
+        ErrorCode::MFA_CODE_WRONG,
+        format!("{WRONG_CODE}: wait for the next one, and check the clock of your device"),
+    )
 }
 
 fn locked(until: Timestamp, now: Timestamp) -> Refusal {
     let seconds = (until.seconds() - now.seconds()).max(1);
-    Refusal::Forbidden(format!("{LOCKED}: try again in {seconds} seconds, or use a recovery code").into())
+    Refusal::forbidden_as(
+        ErrorCode::MFA_LOCKED,
+        format!("{LOCKED}: try again in {seconds} seconds, or use a recovery code"),
+    )
 }

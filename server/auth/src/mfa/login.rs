@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_api::Hidden;
+use keyward_api::error::Code as ErrorCode;
 use keyward_api::mfa::{ENROLMENT_METADATA, NOT_ENROLLED};
-use keyward_api::texts::{ENFORCEMENT_UNMET, LOGIN_EXPIRED};
 use keyward_core::audit::record::{self, AuditContext};
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows;
@@ -183,7 +184,9 @@ async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     let issued = attempt::write(context, |draft, attempt| {
         let pending = Pending::for_request(draft, &id);
-        let login = pending.get(draft)?.ok_or(Refusal::LoginFailed(LOGIN_EXPIRED))?;
+        let login = pending
+            .get(draft)?
+            .ok_or(Refusal::LoginFailed(Message::constant(ErrorCode::LOGIN_EXPIRED, "invalid request ID")))?;
         audit_login(context, &login)?;
 
         // The user, the entity and the enforcements may all have changed while the login waited.
@@ -279,7 +282,10 @@ fn select(
                 Some(method) => format!("there is no code for the method {method}"),
                 None => format!("{NOT_ENROLLED} for it: log in without a code to enrol, or ask an operator for a key"),
             };
-            return Err(Refusal::Forbidden(format!("{ENFORCEMENT_UNMET} {name}: {cause}").into()));
+            return Err(Refusal::forbidden_as(
+                ErrorCode::MFA_ENFORCEMENT_UNMET,
+                format!("failed to satisfy enforcement {name}: {cause}"),
+            ));
         };
 
         selected.push(code.clone());

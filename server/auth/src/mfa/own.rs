@@ -1,6 +1,7 @@
 //! A person's own routes: status, step-up, recovery codes and removal. They need no policy, but a `deny` applies.
 
 use keyward_api::Hidden;
+use keyward_api::error::Code;
 use keyward_api::mfa::{self, NOT_ENROLLED, Status, Verified};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::subjects::records::Entity;
@@ -221,7 +222,7 @@ pub(super) fn factors(
 }
 
 fn not_enrolled() -> Refusal {
-    Refusal::malformed(format!("{NOT_ENROLLED}: run `keyward mfa enrol`"))
+    Refusal::malformed_as(Code::MFA_NOT_ENROLLED, format!("{NOT_ENROLLED}: run `keyward mfa enrol`"))
 }
 
 /// Fills in the factors of `entity`, without their keys.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use keyward_api::deadlines::SHORT_LIFE_S;
+use keyward_api::error::Code;
 use keyward_api::sdk::NO_ENTITY_HEADER;
-use keyward_api::texts::NEEDS_SUDO;
 use keyward_approvals::administration::Administrator;
 use keyward_approvals::person::creator_of_child;
 use keyward_core::error::Refusal;
@@ -97,9 +97,8 @@ struct Lifetimes {
 pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> Result<ApiResponse, Refusal> {
     // The default role adds no restrictions.
     let role = match parentage {
-        Parentage::Role(name) => {
-            roles::load(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role {name}")))?
-        }
+        Parentage::Role(name) => roles::load(context, name)?
+            .ok_or_else(|| Refusal::malformed_as(Code::UNKNOWN_ROLE, format!("unknown role {name}")))?,
         Parentage::Child | Parentage::Orphan => Role::default(),
     };
 
@@ -130,12 +129,15 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
         return Err(Refusal::malformed("invalid 'entity_alias' value"));
     }
 
-    let policies = request.policies(&role, &parent.policies, sudo).map_err(Refusal::Malformed)?;
+    let policies = request.policies(&role, &parent.policies, sudo).map_err(Refusal::malformed)?;
     let orphan = match parentage {
         Parentage::Role(_) => role.orphan,
         Parentage::Orphan => true,
         Parentage::Child if request.no_parent && !sudo => {
-            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create orphan token")));
+            return Err(Refusal::malformed_as(
+                Code::NEEDS_SUDO,
+                "root or sudo privileges required to create orphan token",
+            ));
         }
         Parentage::Child => request.no_parent,
     };
@@ -198,7 +200,10 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
 
     // Otherwise the thief of an unbound token could bind a child to a key of their own.
     if template.binding.is_some() && !sudo && context.worker.unbound_class_limit(parent).is_some() {
-        return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create a bound token with an unbound one")));
+        return Err(Refusal::malformed_as(
+            Code::NEEDS_SUDO,
+            "root or sudo privileges required to create a bound token with an unbound one",
+        ));
     }
     // Another token's policies or entity may give what the parent's do not. A caller without `sudo` only uses a role.
     let gives_more = template.policies.iter().any(|name| name != "default" && !parent.policies.contains(name))
@@ -366,7 +371,10 @@ impl CreateRequest {
             return Err(Refusal::malformed("'entity_alias' is only allowed in combination with token role"));
         }
         if self.custom_id.is_some() && !sudo {
-            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to specify token id")));
+            return Err(Refusal::malformed_as(
+                Code::NEEDS_SUDO,
+                "root or sudo privileges required to specify token id",
+            ));
         }
         Ok(kind)
     }
@@ -394,7 +402,10 @@ impl CreateRequest {
         let explicit_max = nanos("explicit_max_ttl", &self.explicit_max_ttl)?;
         let period = nanos("period", &self.period)?;
         if period > 0 && !sudo {
-            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create periodic token")));
+            return Err(Refusal::malformed_as(
+                Code::NEEDS_SUDO,
+                "root or sudo privileges required to create periodic token",
+            ));
         }
         let ttl = if self.ttl.is_empty() { nanos("lease", &self.lease)? } else { nanos("ttl", &self.ttl)? };
         Ok(Lifetimes { explicit_max, period, ttl })
@@ -424,7 +435,7 @@ fn binding(params: &Params<'_>) -> Result<Option<Binding>, Refusal> {
 
 /// Parses a requested lifetime into nanoseconds.
 fn nanos(field: &str, text: &str) -> Result<i64, Refusal> {
-    let nanos = duration::parse(text).map_err(Refusal::Malformed)?;
+    let nanos = duration::parse(text).map_err(Refusal::malformed)?;
     if nanos < 0 { Err(Refusal::malformed(format!("{field} must be positive"))) } else { Ok(nanos) }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::token;
@@ -36,7 +36,7 @@ pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = context.session()?;
     // A token can look itself up on its last use, when other requests no longer find it.
     let session = if own.key == key { Some(own.clone()) } else { context.worker.session(given.expose())? };
-    let session = session.ok_or(Refusal::Forbidden(texts::BAD_TOKEN.into()))?;
+    let session = session.ok_or(Refusal::forbidden_as(Code::TOKEN_NOT_FOUND, "bad token"))?;
     lookup_response(context, &session, given.expose())
 }
 

@@ -1,6 +1,5 @@
 //! Token renewal.
 
-use keyward_api::texts;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
@@ -60,7 +59,7 @@ pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<ApiResponse,
 
 impl RenewErrors {
     fn by_token() -> Self {
-        Self { unknown: Refusal::malformed("token not found"), not_renewable: Refusal::malformed(texts::NOT_RENEWABLE) }
+        Self { unknown: Refusal::malformed("token not found"), not_renewable: Refusal::NOT_RENEWABLE }
     }
 }
 

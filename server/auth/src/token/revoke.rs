@@ -1,6 +1,6 @@
 //! Token revocation.
 
-use keyward_api::texts::{NEEDS_SUDO, NO_TOKEN_FOUND};
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::{TokenKind, expired, reaper};
@@ -37,7 +37,7 @@ pub(super) async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal
     // Vault confirms any text.
     if context.request.is_from_keyward() && context.worker.session_to_revoke(&key)?.is_none() {
         context.write_step(|draft| token::revoke_tree(draft, &key)).await?;
-        return Ok(ApiResponse::with_warnings(vec![NO_TOKEN_FOUND.to_owned()]));
+        return Ok(ApiResponse::with_warnings(vec!["No token found".to_owned()]));
     }
     revoke_tree(context, &key).await
 }
@@ -51,7 +51,7 @@ pub(super) async fn revoke_orphan(context: &Context<'_>) -> Result<ApiResponse, 
 
     // The children would outlive the token whose revocation should end them.
     if !context.permit.sudo() {
-        return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to revoke and orphan")));
+        return Err(Refusal::malformed_as(Code::NEEDS_SUDO, "root or sudo privileges required to revoke and orphan"));
     }
 
     let key = if has_token {
@@ -141,7 +141,7 @@ async fn revoke_link(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiRespons
 }
 
 fn not_found() -> String {
-    format!("{NO_TOKEN_FOUND} with this accessor")
+    "No token found with this accessor".to_owned()
 }
 
 /// Orphans the children, in as many commands as needed, and revokes the token in the last one.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use keyward_api::texts;
+use keyward_api::error::Code;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
@@ -23,7 +24,8 @@ use crate::logins::not_renewed;
 
 pub(super) const FIELDS: &[Field] = &[Field::captured("username"), Field::text("password")];
 /// The error for any invalid credentials, so that usernames cannot be enumerated.
-const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed(texts::WRONG_PASSWORD);
+const INVALID_CREDENTIALS: Refusal =
+    Refusal::LoginFailed(Message::constant(Code::WRONG_PASSWORD, "invalid username or password"));
 
 /// Verified in place of an unknown user's hash, so that the work is the same.
 static DUMMY_HASH: LazyLock<PasswordHash> =
@@ -41,7 +43,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     context.request.staleness.prefer_leader()?;
 
     if !is_valid_name(name) {
-        return Err(Refusal::AbsentBecause(texts::UNSUPPORTED_PATH.into()));
+        return Err(Refusal::UNSUPPORTED_PATH_BARE);
     }
     let password = user::password_param(context.params)?.ok_or(Refusal::malformed("missing password"))?;
 

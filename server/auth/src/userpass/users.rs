@@ -2,6 +2,7 @@
 //! only that.
 
 use keyward_approvals::administration::{Administrator, Target};
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
@@ -35,9 +36,8 @@ pub(super) const FIELDS: &[Field] = &[
 ];
 const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
 
-const NO_PASSWORD: Refusal =
-    Refusal::Malformed(std::borrow::Cow::Borrowed("must provide either password or password_hash"));
-const ABSENT: Refusal = Refusal::MalformedAs500(std::borrow::Cow::Borrowed("username does not exist"));
+const NO_PASSWORD: Refusal = Refusal::Malformed(Message::new("must provide either password or password_hash"));
+const ABSENT: Refusal = Refusal::MalformedAs500(Message::new("username does not exist"));
 
 pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
     Ok(user::find(worker, mount.id, &name.to_ascii_lowercase())?.is_some())

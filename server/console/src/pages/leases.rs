@@ -4,6 +4,7 @@ mod folder;
 mod grants;
 
 use askama::Template;
+use keyward_api::error::Warning;
 use keyward_api::leases::Lease;
 use serde::Deserialize;
 use serde_json::json;
@@ -90,7 +91,7 @@ async fn queue(context: &Context) -> Outcome {
     let body = context.send(Call::get("sys/leases").query("type", "revoking").query("limit", ROWS_MAX)).await?;
     let rows: Vec<Queued> = keyward_api::parse(&body["data"]["leases"])?;
     let mut warnings = keyward_api::parse::<Option<Vec<String>>>(&body["warnings"])?.unwrap_or_default();
-    warnings.retain(|warning| !warning.contains(keyward_api::texts::ALL_LEASES));
+    warnings.retain(|warning| !Warning::LeasesCut.matches(warning));
     let mut total = rows.len() as u64;
     if rows.len() == ROWS_MAX
         && let Ok(count) = context.send(Call::get("sys/leases/count").query("type", "revoking")).await

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use keyward_api::denial::Lack;
+use keyward_api::error::Code;
 use keyward_model::{Id, Timestamp};
 
 use crate::error::{NoDecision, Problem, Refusal};
@@ -81,6 +82,8 @@ pub struct DenialDetails {
     pub near_misses: Vec<(String, Vec<String>)>,
     /// A hint on how to get access.
     pub hint: Option<String>,
+    /// The cause that the hint describes, if clients know it.
+    pub cause: Option<Code>,
     /// Whether the caller may see the hint, which requires read access to the secret's metadata.
     pub hint_visible: bool,
     /// The error for the caller, if a second factor or a ticket would permit the request.

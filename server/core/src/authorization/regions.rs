@@ -4,8 +4,6 @@
 //! The check follows the policy check, so only a caller with a right in the mount learns of the limit. It runs where a
 //! permit for a mount or an [`Authorization`](super::secret::Authorization) for a caller is made.
 
-use keyward_api::texts::OTHER_REGIONS;
-
 use crate::error::{Problem, Refusal};
 use crate::request::Request;
 use crate::runtime::worker::Worker;
@@ -27,7 +25,7 @@ pub fn check(regions: &[String], region: Option<&str>) -> Result<(), Refusal> {
         _ => "without a region".to_owned(),
     };
     let text = format!(
-        "the mount is {OTHER_REGIONS}, and this is a read replica {place}: \
+        "the mount is limited to other regions, and this is a read replica {place}: \
          send the request to a voter, or to a replica in one of the mount's regions"
     );
     Err(Refusal::Described(Problem::REGION_NOT_ALLOWED, text.into()))

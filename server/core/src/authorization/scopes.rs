@@ -3,7 +3,6 @@
 //! A request for a missing scope is refused by [`Worker::check_scope`]. Lists, events and other queries leave out what
 //! the scopes do not cover, through [`Rights::has_scope`].
 
-use keyward_api::texts::{INSUFFICIENT_SCOPE, NEEDS_BINDING};
 use keyward_cedar::{Action, Attributes};
 use keyward_node::config::BOUND_CLASS_DEFAULT;
 use keyward_policy::AclRequest;
@@ -44,9 +43,9 @@ impl Worker {
 
         // Clients take a bare "permission denied" for a token that has ended, and log in again.
         let text = match any_of.names().as_slice() {
-            [] => format!("{INSUFFICIENT_SCOPE}: no scope covers this, so it needs a token without scopes"),
-            [name] => format!("{INSUFFICIENT_SCOPE}: this needs the scope {name}"),
-            names => format!("{INSUFFICIENT_SCOPE}: this needs one of the scopes {}", names.join(", ")),
+            [] => "insufficient scope: no scope covers this, so it needs a token without scopes".to_owned(),
+            [name] => format!("insufficient scope: this needs the scope {name}"),
+            names => format!("insufficient scope: this needs one of the scopes {}", names.join(", ")),
         };
         Err(Refusal::Described(Problem::INSUFFICIENT_SCOPE, text.into()))
     }
@@ -82,7 +81,7 @@ impl Worker {
             return Ok(());
         }
 
-        let text = format!("on this server, setting a password or inviting somebody {NEEDS_BINDING} to a key");
+        let text = "on this server, setting a password or inviting somebody needs a token that is bound to a key";
         Err(Refusal::Described(Problem::BINDING_REQUIRED, text.into()))
     }
 
@@ -97,7 +96,7 @@ impl Worker {
             return Ok(());
         }
 
-        let text = format!("on this server, a change that can widen access {NEEDS_BINDING} to a key");
+        let text = "on this server, a change that can widen access needs a token that is bound to a key";
         Err(Refusal::Described(Problem::BINDING_REQUIRED, text.into()))
     }
 
@@ -132,7 +131,7 @@ impl Worker {
 }
 
 pub(super) fn binding_required() -> Refusal {
-    Refusal::Described(Problem::BINDING_REQUIRED, format!("a secret of this class {NEEDS_BINDING} to a key").into())
+    Refusal::Described(Problem::BINDING_REQUIRED, "a secret of this class needs a token that is bound to a key".into())
 }
 
 impl Authorization<'_, Change> {

@@ -1,6 +1,5 @@
 //! The stored result of a write, returned when the write is repeated with the same idempotency key.
 
-use keyward_api::texts::TAKEN_BEFORE;
 use keyward_model::{Id, Timestamp};
 use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde::{Deserialize, Serialize};
@@ -49,7 +48,7 @@ impl CompletedWrite {
         let at = self.at.rfc3339();
         let request = Id(self.request).to_uuid();
         format!(
-            "this request was {TAKEN_BEFORE} ({at}, request {request}{version}): nothing was done again, and its response was not stored"
+            "this request was taken before ({at}, request {request}{version}): nothing was done again, and its response was not stored"
         )
     }
 }

@@ -5,11 +5,11 @@
 
 pub mod denied;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use crate::error::Message;
 use keyward_crypto::Keyring;
 use keyward_model::Id;
 use keyward_node::tls::client::ClientCertificate;
@@ -25,7 +25,7 @@ use crate::runtime::worker::Worker;
 
 /// The error while the keys that a credential needs are being fetched.
 pub const KEYS_WANTED: Refusal =
-    Refusal::Unavailable(Cow::Borrowed("the keys of the credential's issuer are being fetched; try again"));
+    Refusal::Unavailable(Message::new("the keys of the credential's issuer are being fetched; try again"));
 
 /// The end of the key of every session without a login. A grant stores only that key.
 const KEY_MARK: &[u8; 8] = b"external";

@@ -47,7 +47,7 @@ pub fn prove(
     audit: &RefCell<AuditContext>,
 ) -> Result<Sender, Refusal> {
     if let Some(binding) = binding {
-        binding.check(request).map_err(|why| Refusal::Described(Problem::INVALID_TOKEN, why.into()))?;
+        binding.check(request)?;
     }
 
     let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());

@@ -4,7 +4,6 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use keyward_api::texts::OVERTAKEN;
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_planted::{Bug, is_active};
@@ -374,7 +373,7 @@ impl<'a> Context<'a> {
                 super::summary::clear(self);
                 let response = decide(draft)?;
                 if self.request.watch.borrow().as_ref().is_some_and(|watch| draft.is_overtaken(watch)) {
-                    return Err(Refusal::malformed(OVERTAKEN));
+                    return Err(Refusal::OVERTAKEN);
                 }
                 super::summary::record(self, draft, is_last_step)?;
 

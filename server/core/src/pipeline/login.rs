@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admitted::{Admitted, Issued};
-use keyward_api::{Hidden, texts};
+use keyward_api::Hidden;
 use keyward_model::event::EventKind;
 use keyward_model::{Table, Timestamp};
 use keyward_policy::{AclRequest, Operation, sanitize_policies};
@@ -327,7 +327,7 @@ pub fn renewal_settings(
     mount.ensure_open()?;
 
     let engine = Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.renew);
-    let Some(renew) = engine else { return Err(Refusal::malformed(texts::NOT_RENEWABLE)) };
+    let Some(renew) = engine else { return Err(Refusal::NOT_RENEWABLE) };
     let settings = renew(draft, &mount, token, context)?;
 
     // As in Vault, `default` does not count.

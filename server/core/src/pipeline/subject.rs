@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use keyward_api::texts;
 use keyward_model::{Id, Table};
 use keyward_policy::{Subject, sanitize_policies, template};
 
@@ -15,7 +14,6 @@ use crate::pipeline::context::Context;
 use crate::pipeline::login::Account;
 use crate::pipeline::names::{self, Kind, Party};
 use crate::request::access::AccessRequest;
-use crate::request::input::invalid;
 use crate::rows::Applied;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -25,7 +23,7 @@ use crate::tables::mounts::Mount;
 /// # Errors
 /// The subject is ambiguous or does not exist, or a row cannot be read.
 pub fn resolve(context: &Context<'_>, subject: &str) -> Result<Arc<Session>, Refusal> {
-    resolve_all(context, subject)?.into_iter().next().ok_or_else(|| invalid(texts::NO_SUBJECT))
+    resolve_all(context, subject)?.into_iter().next().ok_or(Refusal::NO_SUBJECT)
 }
 
 /// Like [`resolve`], but takes a login that is allowed an access, if there is one.
@@ -42,7 +40,7 @@ pub fn resolve_for(
             return Ok(Arc::clone(session));
         }
     }
-    sessions.into_iter().next().ok_or_else(|| invalid(texts::NO_SUBJECT))
+    sessions.into_iter().next().ok_or(Refusal::NO_SUBJECT)
 }
 
 fn resolve_all(context: &Context<'_>, subject: &str) -> Result<Vec<Arc<Session>>, Refusal> {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use http::HeaderName;
-use keyward_api::texts::{NAMESPACE_NOT_FOUND, ROOT_NAMESPACE_ONLY};
+use keyward_api::error::Code;
 use keyward_model::Timestamp;
 use keyward_state::tenant::counts::{Counts, over_limit};
 use keyward_state::tenant::{Tenant, directory};
@@ -88,7 +88,7 @@ const SECOND: i64 = 1_000_000_000;
 
 /// The error for something that only the tenant `default` can do.
 pub fn cluster_only() -> Refusal {
-    Refusal::malformed(format!("operation {ROOT_NAMESPACE_ONLY}"))
+    Refusal::malformed_as(Code::CLUSTER_ONLY, "operation only available in root namespace")
 }
 
 /// Whether a tenant other than `default` has this endpoint of Vault's API.
@@ -109,11 +109,12 @@ pub(super) fn check(worker: &Worker, request: &Request) -> Result<(), Refusal> {
         match (request.api == Api::Vault, directory::has_tenants(worker.reader())?) {
             // Never 404: Spring would start without its secrets, and Terraform would take a resource to be gone.
             (true, true) if request.token().is_some() => {
-                return Err(Refusal::Forbidden(
-                    format!("{NAMESPACE_NOT_FOUND}, or the token belongs to another").into(),
+                return Err(Refusal::forbidden_as(
+                    Code::TENANT_HEADER_MISMATCH,
+                    "namespace not found, or the token belongs to another",
                 ));
             }
-            (true, _) => return Err(Refusal::Forbidden(NAMESPACE_NOT_FOUND.into())),
+            (true, _) => return Err(Refusal::forbidden_as(Code::TENANT_HEADER_MISMATCH, "namespace not found")),
             (false, true) => return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH)),
             // Keyward's own APIs ignored the header before there were tenants.
             (false, false) => {}

@@ -1,7 +1,7 @@
 //! Response wrapping: the response is stored encrypted, and the client receives a single-use token that unwraps it.
 
+use keyward_api::error::Code;
 use keyward_api::kv::WRAP_KEY_HEADER;
-use keyward_api::texts;
 use keyward_kv::keys::members;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::unescape;
@@ -248,7 +248,7 @@ pub fn store(draft: &mut Draft<'_>, params: &WrapParams, lineage: Vec<Id>) -> Re
 
 /// The error for a token that wraps nothing.
 pub fn invalid_token_error() -> Refusal {
-    Refusal::malformed(texts::INVALID_WRAPPING_TOKEN)
+    Refusal::malformed_as(Code::INVALID_WRAPPING_TOKEN, "wrapping token is not valid or does not exist")
 }
 
 /// Decodes the row of a wrapped response.

@@ -1,14 +1,14 @@
 //! Error responses: in Vault's format, or as a problem document (RFC 9457) on the native API.
 
 use http::{HeaderName, HeaderValue, header};
-use keyward_api::error::{self as api, PROBLEM_TYPE_PREFIX};
+use keyward_api::error::{self as api, APPROVAL_HEADER, CAUSE_HEADER, CODE_HEADER, Code, PROBLEM_TYPE_PREFIX};
 use keyward_dpop::ALGORITHMS;
 use keyward_model::Id;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use crate::error::held::{approval_required, change_id};
-use crate::error::{Detail, ErrorParts, ItemError, Problem, Refusal, outcome_unknown, rotation_active, rotation_id};
+use crate::error::{Detail, ItemError, Problem, Refusal, outcome_unknown, rotation_active, rotation_id};
 use crate::request::{Api, Request};
 
 /// The `Retry-After` seconds for errors that do not specify any.
@@ -17,21 +17,29 @@ const RETRY_AFTER_S: u64 = 1;
 /// Renders an error in the format of the request's API.
 pub fn render(request: &Request, refusal: &Refusal) -> ApiResponse {
     let response = if request.api == Api::Vault {
-        vault_error(&if request.token().is_some() { refusal.parts_with_token() } else { refusal.parts() })
+        vault_error(request.token().is_some(), refusal)
     } else {
         problem(request.id, request.token().is_some(), refusal)
     };
     ApiResponse { is_repeat: matches!(refusal, Refusal::Repeated(_)), ..response }
 }
 
-/// Renders an error for the Vault API.
-pub fn vault_error(parts: &ErrorParts) -> ApiResponse {
+/// Renders an error for the Vault API. `presented` is whether the request had a token.
+pub fn vault_error(presented: bool, refusal: &Refusal) -> ApiResponse {
+    let parts = if presented { refusal.parts_with_token() } else { refusal.parts() };
     let response = match &parts.body {
         Some(body) => ApiResponse::bare(parts.status, body),
         None => ApiResponse::empty(parts.status),
     };
+
     // On this API, only requests with a proof of possession get a 401.
-    ApiResponse { retry_after_s: parts.retry_after, headers: challenges(parts.status, parts.code, true), ..response }
+    let mut headers = challenges(parts.status, parts.code, true);
+    let (code, cause) = refusal.vault_codes(presented);
+    headers.extend(code_headers(code, cause));
+    if let Refusal::Explained(_, Detail::Approval(id)) = refusal {
+        headers.extend(HeaderValue::try_from(change_id(*id)).ok().map(|id| (APPROVAL_HEADER, id)));
+    }
+    ApiResponse { retry_after_s: parts.retry_after, headers, ..response }
 }
 
 /// Renders a problem document: constants and the request id, never request or stored data. `presented` is whether the
@@ -52,7 +60,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     };
 
     match refusal {
-        Refusal::Explained(_, Detail::Text(text)) => body.detail = Some((*text).into()),
+        Refusal::Explained(_, Detail::Text(text)) | Refusal::BoundToken(_, text) => body.detail = Some((*text).into()),
         Refusal::Described(_, text) => body.detail = Some(text.to_string()),
         Refusal::Store(fault) => body.detail = Some(fault.to_string()),
         Refusal::Explained(_, Detail::Actual(actual)) => body.actual = (*actual).into(),
@@ -106,8 +114,14 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
 
     let mut text = json!(body).to_string().into_bytes();
     text.push(b'\n');
-    let headers = challenges(problem.status, problem.code, presented);
+    let mut headers = challenges(problem.status, problem.code, presented);
+    headers.extend(code_headers(problem.code, refusal.native_cause(body.detail.is_some())));
     ApiResponse { retry_after_s, headers, ..ApiResponse::new(problem.status, ResponseBody::Problem(text)) }
+}
+
+fn code_headers(code: &'static str, cause: Option<Code>) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+    let cause = cause.map(|cause| (CAUSE_HEADER, HeaderValue::from_static(cause.as_str())));
+    std::iter::once((CODE_HEADER, HeaderValue::from_static(code))).chain(cause)
 }
 
 /// Returns the `WWW-Authenticate` headers of a 401, one per scheme (RFC 9110, section 11.6.1).
@@ -158,7 +172,7 @@ mod tests {
             };
             assert_eq!(header_values(super::problem(Id::ZERO, presented, &refusal)), schemes);
             if presented {
-                assert_eq!(header_values(vault_error(&refusal.parts())), schemes);
+                assert_eq!(header_values(vault_error(presented, &refusal)), schemes);
             }
         }
     }

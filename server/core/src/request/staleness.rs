@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use keyward_api::texts::{NOTHING_CHANGED, REPLICA_CUT_OFF};
+use keyward_api::error::Code;
 
 use crate::error::Refusal;
 
@@ -73,8 +73,8 @@ impl Staleness {
         if !self.is_final() {
             return Ok(());
         }
-        let text = format!("{REPLICA_CUT_OFF} from the voters, and {cause} needs them: {NOTHING_CHANGED}");
-        Err(Refusal::unavailable(text))
+        let text = format!("this replica is cut off from the voters, and {cause} needs them: nothing was changed");
+        Err(Refusal::unavailable_as(Code::REPLICA_CUT_OFF, text))
     }
 
     /// Fails if the attempt has met a value that is never served stale.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use keyward_api::error::Code;
 use keyward_model::Timestamp;
 use parking_lot::Mutex;
 
@@ -73,7 +74,7 @@ pub fn is_in_doubt(app: &App) -> bool {
 pub fn refusal(app: &App) -> Option<Refusal> {
     let text =
         "the clock of this node is minutes from those of most voters, and no other leader is in reach: correct it";
-    is_wrong(app).then(|| Refusal::unavailable(text))
+    is_wrong(app).then(|| Refusal::unavailable_as(Code::NODE_UNFIT, text))
 }
 
 /// The time up to which what has expired may be deleted.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
+use keyward_api::error::Code;
 use keyward_model::Table;
 use keyward_node::config::{Config, Restrictions};
 use keyward_state::error::storage;
@@ -167,7 +168,7 @@ pub fn refusal(worker: &Worker) -> Option<Refusal> {
          log says, and restart it",
         lacking.names().join(", ")
     );
-    (!lacking.is_empty()).then(|| Refusal::unavailable(text))
+    (!lacking.is_empty()).then(|| Refusal::unavailable_as(Code::NODE_UNFIT, text))
 }
 
 /// The restrictions that the leader lacks; `None` without a leader, or if the row cannot be read.

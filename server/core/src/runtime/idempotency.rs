@@ -4,7 +4,8 @@
 //! response unless that contains a secret. A retry by the same caller with the same key is served from that row, on
 //! whichever node is then the leader. Writes without a key have no overhead.
 
-use keyward_api::texts;
+use http::HeaderMap;
+use keyward_api::error::{Code, Codes};
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::idempotency::CALLER_BYTES;
@@ -143,7 +144,8 @@ pub fn is_conclusive(status: u16, is_repeat: bool) -> bool {
     is_repeat || matches!(status, 200..=299 | 422)
 }
 
-/// Returns whether another node's response is [`Refusal::Repeated`]. Only its text arrives.
-pub fn reports_repeat(status: u16, body: &[u8]) -> bool {
-    status == 409 && body.windows(texts::TAKEN_BEFORE.len()).any(|text| text == texts::TAKEN_BEFORE.as_bytes())
+/// Returns whether another node's response is [`Refusal::Repeated`].
+pub fn reports_repeat(status: u16, headers: &HeaderMap, body: &[u8]) -> bool {
+    status == 409
+        && Codes::read(status, headers, &serde_json::from_slice(body).unwrap_or_default()).is(Code::ALREADY_DONE)
 }

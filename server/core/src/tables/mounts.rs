@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use keyward_api::texts::ALREADY_IN_USE;
+use keyward_api::error::Code;
 use keyward_crypto::Keyring;
 use keyward_model::event::EventKind;
 use keyward_model::{Entropy, Id, Row, Table, Timestamp};
@@ -551,7 +551,10 @@ pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
         tenant => tenant.name() == first,
     };
     if is_taken {
-        return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {first}/: it is the name of a tenant")));
+        return Err(Refusal::malformed_as(
+            Code::PATH_IN_USE,
+            format!("path is already in use at {first}/: it is the name of a tenant"),
+        ));
     }
     ROWS.put(draft, &key_of(mount.id), mount)
 }

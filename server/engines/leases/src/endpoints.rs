@@ -6,7 +6,7 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_cedar::Action;
 use keyward_core::authorization::lease::LeaseAccess;
 use keyward_core::error::Refusal;
@@ -173,7 +173,7 @@ fn may_name_by_native_id(context: &Context<'_>, in_path: &str, id: &str) -> Resu
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let now = context.worker.app.barrier.effective_now();
-    let lease = match find(context, "")?.ok_or(Refusal::malformed(texts::INVALID_LEASE))? {
+    let lease = match find(context, "")?.ok_or(Refusal::malformed_as(Code::LEASE_NOT_FOUND, "invalid lease"))? {
         Found::Token(id, session) => return Ok(ApiResponse::data(&tokens::describe(&id, &session.token, now))),
         Found::Credential(lease) => lease,
     };

@@ -1,6 +1,5 @@
 //! Renewal of a lease.
 
-use keyward_api::texts;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
@@ -40,7 +39,7 @@ impl RenewError {
         Refusal::malformed(match self {
             Self::NotFound => "lease not found",
             Self::Expired => "lease expired",
-            Self::NotRenewable => texts::NOT_RENEWABLE,
+            Self::NotRenewable => return Refusal::NOT_RENEWABLE,
             Self::MaxTtl => "past the max TTL, cannot renew",
             Self::Failed(refusal) => return refusal,
         })

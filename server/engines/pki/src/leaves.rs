@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyward_api::texts::UNKNOWN_ROLE;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Requester;
 use keyward_core::pipeline::context::Context;
@@ -141,7 +141,8 @@ pub(crate) async fn create(context: &Context<'_>, mode: Mode, role_name: &str) -
 fn find_role(context: &Context<'_>, mode: Mode, name: &str) -> Result<Arc<Role>, Refusal> {
     let found =
         if name.is_empty() { Some(Arc::default()) } else { Role::find(context.worker, context.mount()?.id, name)? };
-    let stored: Arc<Role> = found.ok_or_else(|| Refusal::malformed(format!("{UNKNOWN_ROLE}: {name}")))?;
+    let stored: Arc<Role> =
+        found.ok_or_else(|| Refusal::malformed_as(Code::UNKNOWN_ROLE, format!("unknown role: {name}")))?;
     if mode != Mode::Verbatim {
         return Ok(stored);
     }

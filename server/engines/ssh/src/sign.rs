@@ -1,5 +1,6 @@
 //! `sign` and `issue`. A certificate is handed out only after its record is committed.
 
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{self, TokenKind};
 use keyward_core::pipeline::certificates::Requester;
@@ -41,7 +42,8 @@ struct Order<'a> {
 }
 
 pub(crate) async fn sign(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let role = Role::find(context, name)?.ok_or_else(|| Refusal::malformed(format!("Unknown role: {name}")))?;
+    let role = Role::find(context, name)?
+        .ok_or_else(|| Refusal::malformed_as(Code::UNKNOWN_ROLE, format!("Unknown role: {name}")))?;
     let key = match &*context.params.text("public_key")? {
         "" => return Err(Refusal::malformed("missing public_key")),
         key => keys::parse_public(key)
@@ -61,7 +63,8 @@ pub(crate) async fn sign(context: &Context<'_>, name: &str) -> Result<ApiRespons
 
 pub(crate) async fn issue(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let params = context.params;
-    let role = Role::find(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
+    let role = Role::find(context, name)?
+        .ok_or_else(|| Refusal::malformed_as(Code::UNKNOWN_ROLE, format!("unknown role: {name}")))?;
     let type_name = params.string("key_type")?.unwrap_or("rsa".into());
     let key_type = KeyType::parse(&type_name, params.int("key_bits")?.unwrap_or(0))?;
     check_key(&role, key_type.family()).map_err(|fault| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::texts::TTL_TOO_LONG;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_policy::Subject;
@@ -161,7 +161,9 @@ fn ttl_s(context: &Context<'_>, role: &Role) -> Result<i64, Refusal> {
     let max = if role.max_ttl > 0 { role.max_ttl } else { mount.max_lease() };
     // hvac sends an empty TTL where its caller gives none.
     match requested.filter(|ttl| *ttl > 0) {
-        Some(ttl) if ttl > max => Err(Refusal::malformed(format!("{TTL_TOO_LONG} than maximum allowed {max}"))),
+        Some(ttl) if ttl > max => {
+            Err(Refusal::malformed_as(Code::TTL_TOO_LONG, format!("ttl is larger than maximum allowed {max}")))
+        }
         Some(ttl) => Ok(ttl),
         None => Ok(max.min(if role.ttl > 0 { role.ttl } else { mount.default_lease() })),
     }

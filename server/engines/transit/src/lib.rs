@@ -27,6 +27,8 @@ mod unsupported;
 mod upsert;
 mod uses;
 
+use keyward_api::error::Code;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
@@ -55,8 +57,14 @@ pub static ENGINE: Engine = Engine {
 
 /// Gives an error the status that Vault gives it.
 fn refusal(error: KeyError) -> Refusal {
+    let cause = error.lacks_context().then_some(Code::MISSING_CONTEXT);
+    let cause = cause.or(error.is_not_authentic().then_some(Code::NOT_AUTHENTIC));
+    let message = |text: String| match cause {
+        Some(cause) => Message::coded(cause, text),
+        None => text.into(),
+    };
     match error {
-        KeyError::Invalid(text) => Refusal::malformed(text),
-        KeyError::Failed(text) => Refusal::MalformedAs500(text.into()),
+        KeyError::Invalid(text) => Refusal::Malformed(message(text)),
+        KeyError::Failed(text) => Refusal::MalformedAs500(message(text)),
     }
 }

@@ -1,6 +1,6 @@
 //! Creates, rotates, configures, trims and deletes keys.
 
-use keyward_api::texts::{KEY_NOT_FOUND, UNKNOWN_KEY_TYPE};
+use keyward_api::error::Code;
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -59,8 +59,8 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let exportable = params.flag("exportable")?;
     let allow_plaintext_backup = params.flag("allow_plaintext_backup")?;
     let key_type = params.string("type")?.unwrap_or(DEFAULT_TYPE.into());
-    let key_type =
-        KeyType::parse(&key_type).ok_or_else(|| Refusal::malformed(format!("{UNKNOWN_KEY_TYPE} {key_type}")))?;
+    let key_type = KeyType::parse(&key_type)
+        .ok_or_else(|| Refusal::malformed_as(Code::UNKNOWN_KEY_TYPE, format!("unknown key type {key_type}")))?;
     let size = params.int("key_size")?.unwrap_or(0);
     let size = usize::try_from(size).map_err(|_| Refusal::malformed(format!("invalid key_size {size}")))?;
     let parameters = Parameters::new(key_type, params.flag("derived")?, params.flag("convergent_encryption")?, size);
@@ -111,7 +111,8 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
 
 pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let found = cache::find(context.worker, mount, name)?.ok_or(Refusal::malformed(KEY_NOT_FOUND))?;
+    let found = cache::find(context.worker, mount, name)?
+        .ok_or(Refusal::malformed_as(Code::TRANSIT_KEY_NOT_FOUND, "key not found"))?;
     found.check_rotatable().map_err(refusal)?;
 
     let version = offload::generate(context.worker, found.parameters).await?;
@@ -247,7 +248,8 @@ fn oldest_to_keep(key: &Key, requested: Option<i64>) -> Result<u32, &'static str
 pub(crate) async fn set_soft_deleted(context: &Context<'_>, name: &str, deleted: bool) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
-        let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed(KEY_NOT_FOUND))?;
+        let mut key =
+            KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed_as(Code::TRANSIT_KEY_NOT_FOUND, "key not found"))?;
         if key.soft_deleted == deleted {
             let warning = if deleted { "key was already marked as soft deleted" } else { "key was already restored" };
             return Ok((key, Some(warning)));

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_api::texts::UNKNOWN_KEY_TYPE;
+use keyward_api::error::Code;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -34,7 +34,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str, derived: bool) -> 
     let parameters = parameters(context, derived)?;
     let mount = Arc::clone(context.mount()?);
     if Config::find(context.worker, mount.id)?.disable_upsert {
-        return Err(Refusal::malformed(NOT_FOUND));
+        return Err(Refusal::malformed_as(Code::TRANSIT_KEY_NOT_FOUND, NOT_FOUND));
     }
     context.require_action(name, Action::Write)?;
 
@@ -86,6 +86,6 @@ fn parameters(context: &Context<'_>, derived: bool) -> Result<Parameters, Refusa
         Some(KeyType::EcdsaP256 | KeyType::EcdsaP384 | KeyType::EcdsaP521) => {
             Err(Refusal::malformed(format!("key type {name} not supported for this operation")))
         }
-        _ => Err(Refusal::malformed(format!("{UNKNOWN_KEY_TYPE} {name}"))),
+        _ => Err(Refusal::malformed_as(Code::UNKNOWN_KEY_TYPE, format!("unknown key type {name}"))),
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_model::{Secret, SecretBytes};
@@ -285,5 +286,6 @@ fn signed_items(context: &Context<'_>, members: &'static [&'static str]) -> Resu
 }
 
 fn find(context: &Context<'_>, name: &str, if_missing: &'static str) -> Result<Arc<CachedKey>, Refusal> {
-    cache::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::malformed(if_missing))
+    cache::find(context.worker, context.mount()?.id, name)?
+        .ok_or(Refusal::malformed_as(Code::TRANSIT_KEY_NOT_FOUND, if_missing))
 }

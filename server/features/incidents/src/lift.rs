@@ -6,7 +6,6 @@
 
 use keyward_api::incidents::{Incident, Item, ItemState};
 use keyward_api::team::MemberResult;
-use keyward_api::texts::NEEDS_RIGHT;
 use keyward_approvals::changes::Change;
 use keyward_auth::approle::lifetime;
 use keyward_auth::members::Account;
@@ -33,7 +32,9 @@ pub(crate) async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Re
         let verdict =
             rights.decide(&AclRequest { operation: Operation::Delete, path: &path, parameters: None, wrap_ttl: None });
         if !(verdict.allowed && verdict.sudo) {
-            return Err(Refusal::Forbidden(format!("{NEEDS_RIGHT} `delete` and `sudo` on `{DENY_PATH}/*`").into()));
+            return Err(Refusal::Forbidden(
+                format!("permission denied: this needs `delete` and `sudo` on `{DENY_PATH}/*`").into(),
+            ));
         }
     }
 

@@ -9,7 +9,6 @@ mod credential;
 use std::sync::Arc;
 
 use keyward_api::directory::LoginKey;
-use keyward_api::texts::NEEDS_RIGHT;
 use keyward_approvals::Applied;
 use keyward_auth::external::{self, SpiffeId};
 use keyward_core::audit::caller_name::Subject;
@@ -392,6 +391,6 @@ impl Principal {
         let lacks =
             |path: &&str| !rights.allows(Operation::Update, path) || rights.reads_parameters(Operation::Update, path);
         let missing = [REVOKE_PATH].into_iter().chain(self.login_path.as_deref()).find(lacks);
-        Ok(missing.map(|path| format!("{NEEDS_RIGHT} `update` on `{path}`, with any parameters")))
+        Ok(missing.map(|path| format!("permission denied: this needs `update` on `{path}`, with any parameters")))
     }
 }

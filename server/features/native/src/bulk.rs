@@ -19,7 +19,6 @@ mod run;
 use std::cell::{Cell, RefCell};
 
 use keyward_api::bulk::{BulkResponse, OperationResult};
-use keyward_api::texts::OUTCOME_UNKNOWN;
 use keyward_core::error::held::{approval_required, change_id};
 use keyward_core::error::{Detail, NoDecision, Problem, Refusal, rotation_active, rotation_id};
 use keyward_core::identity::scopes::Scope::{
@@ -313,7 +312,7 @@ fn failure(status: &str, failed: &Failed) -> OperationResult {
         Refusal::Described(_, text) => Some(text.to_string()),
         Refusal::Store(fault) => Some(fault.to_string()),
         Refusal::Unavailable(text) => Some(text.to_string()),
-        Refusal::OutcomeUnknown => Some(format!("{OUTCOME_UNKNOWN}: read before you try again")),
+        Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),
         _ => None,
     };
     OperationResult { detail: text.unwrap_or_default(), ..result }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use http::Method;
-use keyward_api::texts::OVERTAKEN;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
@@ -89,7 +88,7 @@ impl<'a> Steps<'a> {
         path: &str,
         body: impl Fn() -> Result<Value, Refusal>,
     ) -> Result<(), Refusal> {
-        let overtaken = Refusal::malformed(OVERTAKEN);
+        let overtaken = Refusal::OVERTAKEN;
         for _ in 0..ATTEMPTS_MAX {
             let watch = self.context.worker.app.barrier.watch();
             let body = body()?;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use keyward_api::texts::REPLICA_CUT_OFF;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::batch;
 use keyward_core::pipeline::endpoint::{Guard, Handler, RunsOn};
@@ -128,7 +128,7 @@ async fn on_own_state(
 }
 
 fn cut_off(cause: &str) -> Refusal {
-    Refusal::unavailable(format!("{REPLICA_CUT_OFF} from the voters, and {cause}"))
+    Refusal::unavailable_as(Code::REPLICA_CUT_OFF, format!("this replica is cut off from the voters, and {cause}"))
 }
 
 /// Whether a request about this node itself is subject to the staleness bound. Metrics are not, because they report

@@ -1,7 +1,5 @@
 //! Errors of external stores.
 
-use keyward_api::texts::{STORE_CANNOT, STORE_UNCONFIRMED};
-
 /// The reason why a store operation failed. Never contains a secret value or a credential.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Fault {
@@ -27,13 +25,13 @@ pub enum Fault {
     #[error("the store is not available: {0}")]
     Unavailable(&'static str),
     /// A write was sent, and no response shows whether it was done.
-    #[error("{STORE_UNCONFIRMED} ({0}): it may have been done, so check before you retry")]
+    #[error("the store did not confirm the change ({0}): it may have been done, so check before you retry")]
     Unconfirmed(&'static str),
     /// The response is invalid. For files, the message gives the position of the error.
     #[error("the store returned data that cannot be read: {0}")]
     Protocol(Box<str>),
     /// This kind of store does not support the operation.
-    #[error("{STORE_CANNOT} do this: {0}")]
+    #[error("the store cannot do this: {0}")]
     Unsupported(&'static str),
 }
 

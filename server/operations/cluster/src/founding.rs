@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use keyward_api::texts::ALREADY_INITIALIZED;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
@@ -233,7 +233,7 @@ pub(crate) fn in_progress() -> Refusal {
 
 /// Uses Vault's wording, which tools match on.
 pub(crate) fn already_initialised(reason: &str) -> Refusal {
-    Refusal::malformed(format!("Vault is {ALREADY_INITIALIZED}: {reason}"))
+    Refusal::malformed_as(Code::CLUSTER_EXISTS, format!("Vault is already initialized: {reason}"))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use keyward_api::texts::ROOT_GENERATION_ABORTED;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
@@ -217,10 +217,13 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     };
 
     if seal_keys::unlock(&seals, approving_seal, keys).await?.is_none() {
-        return Err(Refusal::malformed(format!(
-            "{ROOT_GENERATION_ABORTED}: unable to authenticate: unable to retrieve stored keys: {}",
-            seal_keys::INVALID_KEY
-        )));
+        return Err(Refusal::malformed_as(
+            Code::WRONG_CEREMONY_KEYS,
+            format!(
+                "root generation aborted: unable to authenticate: unable to retrieve stored keys: {}",
+                seal_keys::INVALID_KEY
+            ),
+        ));
     }
 
     // The generation ends before the token exists, so that one set of keys never yields two tokens.

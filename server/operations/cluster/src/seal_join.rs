@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
@@ -170,7 +171,9 @@ pub async fn enter_share(app: &Arc<App>, share: &str) -> Result<(), Refusal> {
     let Some(shares) = ceremony.add(SealName::Shamir, share, record.threshold, app.barrier.entropy()) else {
         return Ok(());
     };
-    record.unlock(challenge.domain, &shares).map_err(|_| Refusal::malformed(seal_keys::INVALID_KEY))?;
+    record
+        .unlock(challenge.domain, &shares)
+        .map_err(|_| Refusal::malformed_as(Code::WRONG_UNSEAL_KEYS, seal_keys::INVALID_KEY))?;
     joiner.state().shares = shares;
 
     // The job tries again, so the nodes can be unsealed in any order.

@@ -1,7 +1,6 @@
 //! The checks of a caller who answers a request. Call them outside a command.
 
 use keyward_api::approvals as api;
-use keyward_api::texts::NEEDS_RIGHT;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -33,7 +32,7 @@ pub fn require_right(context: &Context<'_>, path: &str) -> Result<(), Refusal> {
     if has_right(context, path)? {
         return Ok(());
     }
-    Err(denied(&format!("{NEEDS_RIGHT} `update` on `{path}`")))
+    Err(denied(&format!("permission denied: this needs `update` on `{path}`")))
 }
 
 /// Returns the caller if their token comes straight from a person's login. Every approver needs such a token.

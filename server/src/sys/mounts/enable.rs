@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_api::texts::{ALREADY_IN_USE, NO_PLUGIN};
+use keyward_api::error::Code;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -67,7 +67,10 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
                         .iter()
                         .find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path))
                 {
-                    return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {}", api_mount_path(taken))));
+                    return Err(Refusal::malformed_as(
+                        Code::PATH_IN_USE,
+                        format!("path is already in use at {}", api_mount_path(taken)),
+                    ));
                 }
 
                 let mut mount = mount.clone();
@@ -134,7 +137,10 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
 
     // The path is checked before the type.
     if let Some(taken) = context.worker.tables()?.mounts.conflict(mount_path) {
-        return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {}", api_mount_path(taken))));
+        return Err(Refusal::malformed_as(
+            Code::PATH_IN_USE,
+            format!("path is already in use at {}", api_mount_path(taken)),
+        ));
     }
 
     let kind = engine(Registry::of(&context.worker.app), auth, name, version(&options))?;
@@ -199,7 +205,10 @@ fn check_plugin_version(auth: bool, name: &str, requested: &str) -> Result<(), R
         (false, "cubbyhole") => "secrets plugin cubbyhole",
         (true, "token") => "auth plugin token",
         (_, other) => {
-            return Err(Refusal::malformed(format!("{NO_PLUGIN}: {other}, version={version}")));
+            return Err(Refusal::malformed_as(
+                Code::UNKNOWN_MOUNT_TYPE,
+                format!("plugin not found in the catalog: {other}, version={version}"),
+            ));
         }
     };
     Err(Refusal::malformed(format!("cannot select non-builtin version of {built_in}")))

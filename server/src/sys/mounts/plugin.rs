@@ -1,6 +1,6 @@
 //! Plugin names and versions. All engines are built in, so each has one version and any other is an error.
 
-use keyward_api::texts::NO_PLUGIN;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_node::build::PLUGIN_VERSION;
 use keyward_wire::gotext::quote;
@@ -41,7 +41,7 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
         }
         _ => "",
     };
-    Refusal::malformed(format!("{NO_PLUGIN}: {name}{why}"))
+    Refusal::malformed_as(Code::UNKNOWN_MOUNT_TYPE, format!("plugin not found in the catalog: {name}{why}"))
 }
 
 /// Returns the requested version in canonical form (`v1.2.0-beta+build`), or `None` if it is the built-in version.

@@ -2,7 +2,7 @@
 //!
 //! It tells a client which mount a path is in, and that mount's type and options, such as the KV version.
 
-use keyward_api::texts::PREFLIGHT;
+use keyward_api::error::Code;
 use keyward_cedar::{Action, Attributes};
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::Refusal;
@@ -22,11 +22,12 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     let session = context.session()?;
     let path = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
     let refused = || {
-        Refusal::Forbidden(
+        Refusal::forbidden_as(
+            Code::MOUNT_NOT_VISIBLE,
             format!(
-                "{PREFLIGHT} capability check returned 403, please ensure client's policies grant access to path \"{path}\""
-            )
-            .into(),
+                "preflight capability check returned 403, please ensure client's policies \
+             grant access to path \"{path}\""
+            ),
         )
     };
     let tables = context.worker.tables()?;

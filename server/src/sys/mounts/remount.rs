@@ -1,6 +1,5 @@
 //! `sys/remount`: moves a mount and its data in one command, since rows refer to the mount by id, not by path.
 
-use keyward_api::texts::MOVE_QUEUED;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -167,9 +166,9 @@ fn check_destination(to: &str) -> Result<(), Refusal> {
 
 fn moved(id: Id, warnings: Vec<String>) -> ApiResponse {
     let mut response = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
-    response.warn(format!(
-        "{MOVE_QUEUED}. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
-    ));
+    let queued = "Mount move has been queued. Progress will be reported in OpenBao's server log, tagged with the returned \
+                  migration_id";
+    response.warn(queued.to_owned());
     response.and_warn(warnings)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::texts::NO_PLUGIN;
+use keyward_api::error::Code;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -285,7 +285,10 @@ fn change(mount: &mut Mount, params: &TuneParams, locks: bool) -> Result<Option<
         && let Some(version) = plugin::non_builtin_version(requested)?
     {
         let name = mount.type_name();
-        return Err(Refusal::malformed(format!("{NO_PLUGIN}: {name}, version={version}")));
+        return Err(Refusal::malformed_as(
+            Code::UNKNOWN_MOUNT_TYPE,
+            format!("plugin not found in the catalog: {name}, version={version}"),
+        ));
     }
 
     if let Some(visibility) = &params.listing_visibility {

@@ -1,6 +1,6 @@
 //! Writes and patches policies.
 
-use keyward_api::texts::{CAS_EXISTS, CAS_MISMATCH, CAS_REQUIRED};
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::policies;
@@ -230,13 +230,18 @@ impl<'a> PolicyParams<'a> {
         let required = self.cas_required == Some(true) || before.is_some_and(|before| before.cas_required);
         let version = before.map_or(0, |before| before.version);
         match self.cas {
-            None if required && !self.patch => Err(Refusal::malformed(format!("{CAS_REQUIRED} for this call"))),
+            None if required && !self.patch => {
+                Err(Refusal::malformed_as(Code::CAS_REQUIRED, "check-and-set parameter required for this call"))
+            }
             Some(CAS_MUST_NOT_EXIST) if before.is_some() => {
-                Err(Refusal::malformed(format!("{CAS_EXISTS} on existing entry")))
+                Err(Refusal::malformed_as(Code::POLICY_EXISTS, "check-and-set parameter set to -1 on existing entry"))
             }
             None | Some(CAS_MUST_NOT_EXIST) => Ok(()),
             Some(cas) if u64::try_from(cas) == Ok(version) => Ok(()),
-            Some(_) => Err(Refusal::malformed(format!("{CAS_MISMATCH} the current version"))),
+            Some(_) => Err(Refusal::malformed_as(
+                Code::CAS_MISMATCH,
+                "check-and-set parameter did not match the current version",
+            )),
         }
     }
 }

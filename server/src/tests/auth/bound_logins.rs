@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use keyward_api::texts::NEEDS_BINDING;
 use keyward_core::runtime::worker::Worker;
 use keyward_node::config::Config;
 use keyward_node::tls::client::ClientCertificate;
@@ -56,7 +55,10 @@ fn only_a_bound_token_sets_a_password_or_invites() {
         ] {
             let body = body.to_string();
             let (status, refusal) = send_request(worker, &ann.token, "POST", path, &body).await;
-            assert!(status == 401 && refusal.to_string().contains(NEEDS_BINDING), "{path}: {status} {refusal}");
+            assert!(
+                status == 401 && refusal.to_string().contains("needs a token that is bound"),
+                "{path}: {status} {refusal}"
+            );
 
             let mut proved = request(worker, &bound, "POST", path, &body);
             proved.certificate = Some(Rc::clone(&certificate));
@@ -109,7 +111,10 @@ fn only_a_bound_token_widens_access_where_that_is_required() {
         ] {
             let body = body.to_string();
             let (status, refusal) = send_request(worker, &ann.token, "POST", path, &body).await;
-            assert!(status == 401 && refusal.to_string().contains(NEEDS_BINDING), "{path}: {status} {refusal}");
+            assert!(
+                status == 401 && refusal.to_string().contains("needs a token that is bound"),
+                "{path}: {status} {refusal}"
+            );
 
             let mut proved = request(worker, &bound, "POST", path, &body);
             proved.certificate = Some(Rc::clone(&certificate));
@@ -156,7 +161,10 @@ fn an_unbound_token_takes_access_away_but_gives_none() {
             ("auth/token/create".to_owned(), json!({ "policies": ["reader"] })),
         ] {
             let (status, refusal) = post(&ann.token, &path, body).await;
-            assert!(status == 401 && refusal.to_string().contains(NEEDS_BINDING), "{path}: {status} {refusal}");
+            assert!(
+                status == 401 && refusal.to_string().contains("needs a token that is bound"),
+                "{path}: {status} {refusal}"
+            );
         }
         assert_eq!(post(&ann.token, "sys/access/remove", entry("secret/old")).await.0, 200);
     });

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use keyward_api::texts::CLASSIFIED_LOWER;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_usage::{Query, Subjects};
@@ -164,7 +163,10 @@ fn a_variable_is_not_copied_to_a_lower_class() {
         for path in ["secret/low", "secret/new", "one/data/a"] {
             let result =
                 run(worker, caller, edit(path, json!({ "A": { "move": { "uri": "secret/prod/high" } } }))).await;
-            assert_eq!(result["detail"], CLASSIFIED_LOWER, "{path} {result}");
+            assert_eq!(
+                result["detail"], "the secret at the destination is classified lower than the source: raise it first",
+                "{path} {result}"
+            );
         }
 
         let moved = edit("secret/prod/also", json!({ "A": { "move": { "uri": "secret/prod/high" } } }));

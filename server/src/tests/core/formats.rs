@@ -125,7 +125,7 @@ fn a_node_must_know_the_format_in_use() {
         let next = build::FORMAT + 1;
         write(worker, |draft| Ok(raise(draft, next)?)).await.unwrap();
         let Err(Refusal::Unavailable(text)) = worker.tables() else { panic!("an unknown format was accepted") };
-        assert_eq!(text, too_old(next));
+        assert_eq!(text.into_owned(), too_old(next));
     });
 }
 

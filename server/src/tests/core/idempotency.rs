@@ -245,7 +245,11 @@ fn only_some_responses_settle_the_original_outcome() {
             req.api = api;
             let settles = |refusal: &Refusal| {
                 let response = keyward_core::request::error_response::render(&req, refusal);
-                assert_eq!(reports_repeat(response.status, &response.body(Id::ZERO)), response.is_repeat);
+                // A node of 0.22 sends no code.
+                for headers in [response.headers.iter().cloned().collect(), http::HeaderMap::new()] {
+                    let reports = reports_repeat(response.status, &headers, &response.body(Id::ZERO));
+                    assert_eq!(reports, response.is_repeat);
+                }
                 is_conclusive(response.status, response.is_repeat)
             };
             assert!(settles(&repeated), "{api:?}");

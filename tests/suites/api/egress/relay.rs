@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt as _, Full};
+use keyward_api::error::Code;
 use keyward_sdk::{DpopSigner, Setting, Trust};
 use keyward_tests::client::Client;
 use keyward_tests::relay::{self, Exchange, Frame, Outcome, PLACEHOLDER, head, post};
@@ -329,6 +330,6 @@ fn the_sdk_sends_a_body_once_although_its_first_proof_lacks_a_nonce() {
         assert_eq!(send("/mirror").await.unwrap(), "a body");
         assert_eq!(setup.target.received().len(), 1);
         let error = send("/break").await.unwrap_err();
-        assert!(matches!(&error, keyward_sdk::Error::Refused(it) if it.is("EGRESS_PROTOCOL_ERROR")), "{error}");
+        assert!(matches!(&error, keyward_sdk::Error::Refused(it) if it.is(Code::EGRESS_PROTOCOL_ERROR)), "{error}");
     });
 }

@@ -1,5 +1,6 @@
 //! Asks the server, before the program starts, where a secret may go and whether calls with it can succeed.
 
+use keyward_api::error::Code;
 use keyward_api::relay::{Check, Destination, DestinationsRequest, Failure};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error};
@@ -47,7 +48,7 @@ pub(super) fn destinations(
 /// Names the secret in a denial, since a run may have several.
 fn name_denied(mut error: Error, variable: &str, name: &str) -> Error {
     if let Error::Refused(refusal) = &mut error
-        && refusal.is("ACCESS_DENIED")
+        && refusal.is(Code::ACCESS_DENIED)
     {
         refusal.details.detail = Some(format!(
             "it may not use `{name}` for -use {variable}: it lacks `update` on the secret's `execute/` path, or a rule \

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
+use keyward_api::error::{CODE_HEADER, Code};
 use keyward_model::text::printable;
 use keyward_sdk::Error;
 use parking_lot::Mutex;
@@ -40,7 +41,7 @@ impl Refusal {
     /// For `-only`.
     pub(super) fn outside_rules() -> Self {
         let refusal = Self::new(StatusCode::FORBIDDEN, "refused by -only: no egress rule of the secrets covers it");
-        Self { code: Some("EGRESS_NOT_ALLOWED".into()), ..refusal }
+        Self { code: Some(Code::EGRESS_NOT_ALLOWED.to_string()), ..refusal }
     }
 
     /// A host that the proxy itself could not reach.
@@ -60,17 +61,18 @@ impl Refusal {
         // A client would take 401 or 404 for the host's word on its credentials or on an object.
         let status = Some(refusal.status).filter(|status| matches!(status, 400 | 408 | 413 | 429 | 500..));
         let status = status.and_then(|status| StatusCode::from_u16(status).ok()).unwrap_or(StatusCode::FORBIDDEN);
-        let has_ended = error.is_invalid_token() || refusal.is("INVALID_TOKEN") || refusal.is("UNAUTHENTICATED");
+        let has_ended =
+            error.is_invalid_token() || refusal.is(Code::INVALID_TOKEN) || refusal.is(Code::UNAUTHENTICATED);
         let mut cause = if has_ended {
             "the token of `keyward run` has ended; start it again with a valid one".to_owned()
         } else {
             details.detail.clone().unwrap_or_else(|| refusal.errors.join("; "))
         };
         cause.extend(details.hint.iter().map(|hint| format!("; {hint}")));
-        cause.extend(details.code.iter().map(|code| format!(" ({code})")));
+        cause.extend(details.codes.code.iter().map(|code| format!(" ({code})")));
 
         let decision = details.decision.clone().filter(|_| refusal.status == 403 && !has_ended);
-        Self { status, code: details.code.clone(), cause, decision, has_token_ended: has_ended }
+        Self { status, code: details.codes.code.clone(), cause, decision, has_token_ended: has_ended }
     }
 }
 
@@ -111,7 +113,7 @@ impl Refusals {
     pub(super) fn respond(&self, subject: &str, refusal: &Refusal) -> Response<Body> {
         let mut response = text(refusal.status, &self.report(subject, refusal));
         if let Some(code) = refusal.code.as_deref().and_then(|code| HeaderValue::from_str(code).ok()) {
-            response.headers_mut().insert("keyward-code", code);
+            response.headers_mut().insert(CODE_HEADER, code);
         }
         response
     }

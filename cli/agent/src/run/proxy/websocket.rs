@@ -88,7 +88,7 @@ async fn join(program: OnUpgrade, sender: mpsc::Sender<Bytes>, mut body: RelayBo
 fn close_frame(error: &Error) -> Vec<u8> {
     let Error::Refused(refusal) = error else { return Vec::new() };
     let status = if refusal.status < 500 { POLICY_VIOLATION } else { UNEXPECTED_CONDITION };
-    let code = refusal.details.code.as_deref().unwrap_or_default();
+    let code = refusal.details.codes.code.as_deref().unwrap_or_default();
     let mut reason = format!("keyward: {code}: {}", refusal.errors.join("; "));
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     [&[0x88, reason.len() as u8 + 2][..], &status.to_be_bytes(), reason.as_bytes()].concat()

@@ -2,6 +2,7 @@
 //! it is applied.
 
 use clap::Args;
+use keyward_api::error::Code;
 use keyward_api::policies::{Draft, PolicyChange, Validation};
 use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest, PolicyRollbackRequest};
 use keyward_model::text::printable;
@@ -278,15 +279,15 @@ fn start(client: &Client, id: &str, force: bool, conflict_hint: &str) -> Result<
 
 pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
     match error {
-        CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => CliError::Absent(
+        CliError::Refused(refusal) if refusal.is(Code::POLICY_VERSION_CONFLICT) => CliError::Absent(
             "the rules were changed concurrently; nothing was changed".into(),
             Some(conflict_hint.to_owned()),
         ),
-        CliError::Refused(refusal) if refusal.is("POLICY_NEEDS_FORCE") => CliError::Absent(
+        CliError::Refused(refusal) if refusal.is(Code::POLICY_NEEDS_FORCE) => CliError::Absent(
             "your own token would lose permissions; nothing was changed".into(),
             Some("pass -force to proceed anyway".into()),
         ),
-        CliError::Refused(refusal) if refusal.is("POLICY_NOT_FOUND") => CliError::Absent(
+        CliError::Refused(refusal) if refusal.is(Code::POLICY_NOT_FOUND) => CliError::Absent(
             "there is no such version to go back to; nothing was changed".into(),
             Some("list them: `keyward authz policy list -history`".into()),
         ),

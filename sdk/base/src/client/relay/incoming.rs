@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{Response, StatusCode};
 use http_body::{Body, Frame as HttpFrame, SizeHint};
+use keyward_api::error::Codes;
 use keyward_api::relay::{Failure, Frame, Parser, ResponseHead, STREAM_PATH};
 
 use crate::{Client, Error, ErrorDetails, Fault, Method, Refusal};
@@ -84,7 +85,7 @@ impl RelayBody {
 
     fn refused(&self, Failure { status, code, detail }: Failure) -> Error {
         let details = Box::new(ErrorDetails {
-            code: Some(code),
+            codes: Codes { code: Some(code), cause: None },
             detail: Some(detail.clone()),
             is_problem: true,
             ..ErrorDetails::default()

@@ -5,10 +5,10 @@
 
 use askama::Template;
 use keyward_api::directory::LoginKey;
+use keyward_api::error::Code;
 use keyward_api::explanations::{AclMatch, Explanation, MissingEntry};
 use keyward_api::questions::AccessQuestion;
 use keyward_api::team::for_purposes;
-use keyward_api::texts;
 use serde_json::{Value, json};
 
 use super::listing::{self, text};
@@ -172,7 +172,7 @@ async fn ask(context: &Context, principal: &str, mut body: AccessQuestion) -> Re
     body.subject = Some(if principal.is_empty() { "self" } else { principal }.to_owned());
     if LoginKey::token_role(principal).is_none() {
         match context.decode(Call::ask("policies/explain").body(json!(body))).await {
-            Err(failure) if failure.body["detail"] == texts::NO_SUBJECT => {}
+            Err(failure) if failure.is(Code::SUBJECT_NOT_FOUND) => {}
             result => {
                 let explanation: Explanation = result.map_err(reworded)?;
                 let remark = match explanation.subject.split(':').next() {

@@ -4,8 +4,8 @@
 //! that text has changed since, and has the server refuse if another write comes in between.
 
 use askama::Template;
+use keyward_api::error::Code;
 use keyward_api::policies::AclWarnings;
-use keyward_api::texts;
 use serde_json::{Value, json};
 
 use super::editor::{Edit, Finding, Line, conflict, difference, fingerprint};
@@ -99,7 +99,7 @@ async fn require_changeable(context: &Context, edit: &Edit) -> Result<(), Failur
 }
 
 fn is_cas_mismatch(failure: &Failure) -> bool {
-    [texts::CAS_MISMATCH, texts::CAS_REQUIRED, texts::CAS_EXISTS].iter().any(|text| failure.message.starts_with(text))
+    failure.codes().is_any(&[Code::CAS_MISMATCH, Code::CAS_REQUIRED, Code::POLICY_EXISTS])
 }
 
 /// Finds the line of an error. Vault's messages have a position, a line, or only the strings that they quote.

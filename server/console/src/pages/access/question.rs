@@ -1,5 +1,6 @@
 //! The secret and the action that `who-can` and `explain` ask about.
 
+use keyward_api::error::Code;
 use keyward_api::mounts::MountInfo;
 use keyward_api::questions::AccessQuestion;
 use keyward_model::secret_uri;
@@ -130,7 +131,7 @@ pub(super) fn path_of(uri: &str) -> String {
 
 /// Rewords the errors that speak of URIs, which the person did not type.
 pub(super) fn reworded(failure: Failure) -> Failure {
-    if failure.code != "TENANT_MOUNT_MISMATCH" {
+    if !failure.is(Code::TENANT_MOUNT_MISMATCH) {
         return failure;
     }
     Failure::invalid("The path does not begin with a mount of secrets.").with_hint("Write it as in secret/prod/app/db.")

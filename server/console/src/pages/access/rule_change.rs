@@ -4,6 +4,7 @@
 //! change, and shows who gains or loses rights. `save` always writes a draft first, and then advances it if asked to.
 
 use askama::Template;
+use keyward_api::error::Code;
 use keyward_api::policies::{Diagnostic, DraftRequest, Effect, PolicyChange, Validation};
 use serde_json::json;
 
@@ -110,9 +111,9 @@ pub(super) async fn save(context: &Context) -> Outcome {
 
 /// Rewords the refusals that a person can resolve in the form.
 pub(super) fn reworded(failure: Failure) -> Failure {
-    match failure.code.as_str() {
-        "POLICY_VERSION_CONFLICT" => conflict(),
-        "POLICY_NEEDS_FORCE" => Failure::invalid("You would lose rights yourself. Nothing was changed.")
+    match Code::parse(&failure.code) {
+        Some(Code::POLICY_VERSION_CONFLICT) => conflict(),
+        Some(Code::POLICY_NEEDS_FORCE) => Failure::invalid("You would lose rights yourself. Nothing was changed.")
             .with_hint("To go on anyway, tick the box that accepts this."),
         _ => failure,
     }

@@ -4,8 +4,8 @@
 //! findings.
 
 use askama::Template;
-use keyward_api::error::messages;
-use keyward_api::{deadlines, engines, texts};
+use keyward_api::error::Code;
+use keyward_api::{deadlines, engines};
 use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
 use keyward_model::OrderBy as _;
 
@@ -48,7 +48,12 @@ pub(in crate::pages) async fn diagnose(context: &Context, is_quick: bool) -> Res
 
     // Requests that fail for lack of a leader are no fault of this node.
     if findings.iter().any(|finding| finding.check == Check::Leader && finding.status == Status::Fail) {
-        findings.retain(|finding| finding.check != Check::Server || !finding.what.contains(texts::ANY_NO_LEADER));
+        let errors = survey.errors.iter().chain(survey.nodes.iter().filter_map(|node| node.error.as_ref()));
+        let without_leader: Vec<_> = errors
+            .filter(|error| error.codes.is_any(&[Code::NO_LEADER, Code::NODE_UNFIT]))
+            .map(|error| &error.what)
+            .collect();
+        findings.retain(|finding| finding.check != Check::Server || !without_leader.contains(&&finding.what));
     }
 
     findings.order_by_key(|finding| std::cmp::Reverse(finding.status));
@@ -121,9 +126,9 @@ async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
 }
 
 fn convert(path: &str, failure: &Failure) -> keyward_doctor::Failure {
-    let errors: Vec<String> = messages(&failure.body).iter().map(ToString::to_string).collect();
-    let cause = Cause::of_refusal(failure.status.as_u16(), path, &errors);
-    keyward_doctor::Failure { what: format!("{path}: {}", failure.message), hints: String::new(), cause }
+    let codes = failure.codes();
+    let cause = Cause::of_refusal(failure.status.as_u16(), path, &codes);
+    keyward_doctor::Failure { what: format!("{path}: {}", failure.message), hints: String::new(), cause, codes }
 }
 
 /// The tone and the text of a finding's badge.

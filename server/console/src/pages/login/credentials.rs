@@ -1,8 +1,9 @@
 //! Logins with a token or a password.
 
+use keyward_api::Hidden;
+use keyward_api::error::Code;
 use keyward_api::mfa::ENROLMENT_METADATA;
 use keyward_api::token::TokenInfo;
-use keyward_api::{Hidden, texts};
 use serde_json::{Value, json};
 
 use super::attempt::{Attempt, limited_uses, tenant_name};
@@ -86,11 +87,9 @@ pub(super) async fn password(context: &Context, attempt: Attempt, user: &str) ->
 }
 
 fn explain(failure: Failure, mount: &str) -> Failure {
-    if failure.is_absent()
-        || [texts::WRONG_PASSWORD, texts::WRONG_LDAP_PASSWORD].iter().any(|text| failure.message.contains(text))
-    {
+    if failure.is_absent() || failure.is(Code::WRONG_PASSWORD) {
         Failure::invalid("The user name or the password is wrong.").with_hint(failure.hint)
-    } else if failure.is_denied() && failure.message == texts::PERMISSION_DENIED {
+    } else if failure.is(Code::CALLER_REJECTED) {
         // Every method records the cause of a refusal.
         let hint =
             if failure.hint.is_empty() { format!("There is no login method at auth/{mount}/.") } else { failure.hint };

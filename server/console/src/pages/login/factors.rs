@@ -3,6 +3,7 @@
 use askama::Template;
 use http::StatusCode;
 use keyward_api::Hidden;
+use keyward_api::error::Code;
 use keyward_api::mfa::{self, Enrolment, RecoveryCodes, Status, Verified};
 use serde_json::{Value, json};
 
@@ -70,7 +71,7 @@ pub(super) fn with_method(path: &str, method: &str) -> Call {
 }
 
 pub(super) fn explain(failure: Failure) -> Failure {
-    if !failure.message.contains(mfa::WRONG_CODE) {
+    if !failure.is(Code::MFA_CODE_WRONG) {
         return failure;
     }
     Failure::new(failure.status, "The code is wrong or was already used.")

@@ -4,9 +4,10 @@
 //! `validate`. An enrolment takes `show`, `enrol` for the new key, and `confirm` for its first code.
 
 use askama::Template;
+use keyward_api::Hidden;
 use keyward_api::auth::Auth;
+use keyward_api::error::Code;
 use keyward_api::mfa::{self, Requirement, Status};
-use keyward_api::{Hidden, texts};
 use keyward_model::OrderBy as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
@@ -149,7 +150,7 @@ pub(super) async fn confirm(context: &Context) -> Outcome {
 }
 
 fn explain(failure: Failure) -> Failure {
-    let has_expired = failure.is_invalid_token() || failure.message.contains(texts::LOGIN_EXPIRED);
+    let has_expired = failure.is_invalid_token() || failure.is(Code::LOGIN_EXPIRED);
     if has_expired { expired() } else { factors::explain(failure) }
 }
 

@@ -1,7 +1,8 @@
 //! Opens a shared secret or an invitation. The token is in the link's fragment, which no proxy or preview receives.
 
 use askama::Template;
-use keyward_api::{Hidden, texts};
+use keyward_api::Hidden;
+use keyward_api::error::Code;
 use serde_json::{Value, json};
 
 use super::credentials::suffix;
@@ -24,7 +25,7 @@ pub(super) async fn open(context: &Context) -> Outcome {
 
     let call = Call::post("sys/wrapping/unwrap").body(json!({})).in_tenant(suffix(token))?;
     let response = context.send_as(Some(token), call).await.map_err(|failure| {
-        if !failure.message.contains(texts::INVALID_WRAPPING_TOKEN) && !failure.is_invalid_token() {
+        if !failure.is(Code::INVALID_WRAPPING_TOKEN) && !failure.is_invalid_token() {
             return failure;
         }
         Failure::invalid("This link has expired, was already opened, or is incomplete.")

@@ -1,8 +1,8 @@
 //! Unsealing. It needs no session: a sealed server cannot read one.
 
 use askama::Template;
+use keyward_api::error::Code;
 use keyward_api::status::SealStatus;
-use keyward_api::texts;
 use serde_json::{Value, json};
 
 use super::next;
@@ -80,7 +80,7 @@ pub(super) async fn submit(context: &Context) -> Outcome {
 
     let key = if seal == "passphrase" { context.param("key").trim() } else { share(context.typed("key")) };
     let after = match send(context, json!({ "key": key, "with": seal })).await {
-        Err(failure) if failure.message.contains(texts::NOT_AUTHENTIC) => {
+        Err(failure) if failure.is(Code::WRONG_UNSEAL_KEYS) => {
             if seal == "passphrase" {
                 return Err(Failure::invalid("The passphrase is wrong."));
             }

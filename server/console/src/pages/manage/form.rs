@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use futures_util::future::BoxFuture;
 use keyward_api::Hidden;
-use keyward_api::texts::UNSUPPORTED_PATH;
+use keyward_api::error::Code;
 use serde_json::{Map, Value};
 
 use super::field::{FROM_LINK, Field, Input, METHOD_TYPE, POLICY_FOLDER, display_as};
@@ -154,7 +154,7 @@ impl Submission {
 
         let call = call.if_unchanged(&self.stored, &self.replaced_members())?;
         context.send(call).await.map_err(|failure| {
-            if self.form.verb == Verb::Create && failure.message.contains(UNSUPPORTED_PATH) {
+            if self.form.verb == Verb::Create && failure.is(Code::UNSUPPORTED_PATH) {
                 return Failure::invalid("This name is not valid. Use letters and digits, with - _ or . between them.");
             }
             needs(failure, self.form.capabilities()[0], &path)

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use keyward_api::Hidden;
 use keyward_api::bulk::OperationResult;
+use keyward_api::error::Code;
 use serde_json::json;
 
 use super::draft::{self, Effect, FIELDS_MAX, Fields};
@@ -194,7 +195,7 @@ async fn transfer(context: &Context, mut submission: Submission, operation: &str
 
     // The status is 200 even if the operation has failed.
     let result: OperationResult = keyward_api::parse(&response["results"][0])?;
-    if result.code.as_deref() == Some("CAS_MISMATCH") {
+    if Code::CAS_MISMATCH.matches(result.code.as_deref()) {
         let failure = Failure::invalid(format!("{} exists already. Nothing was changed.", to.path));
         return Err(failure.with_hint("Choose another path, or remove that secret first."));
     }

@@ -1,5 +1,6 @@
 //! Creating and changing a secret. Values that stay never reach the browser.
 
+use keyward_api::error::Code;
 use std::collections::BTreeMap;
 
 use askama::Template;
@@ -209,7 +210,7 @@ impl Plan {
         let changes = Changes::of(variables.clone());
         let result = match verbs::preview(context, &self.place, &changes).await {
             // Only Vault's paths take very long numbers.
-            Err(failure) if failure.code == "MALFORMED_JSON" && !draft.takes_saved_value() => return Ok(false),
+            Err(failure) if failure.is(Code::MALFORMED_JSON) && !draft.takes_saved_value() => return Ok(false),
             result => result.map_err(explain_denial)?,
         };
         let is_unreadable = result.code.as_deref().is_some_and(|code| code.starts_with("SECRET_VERSION_"));
@@ -507,7 +508,7 @@ pub(super) async fn save(context: &Context) -> Outcome {
     let is_staged = context.has("stage");
     let (version, warnings) = Box::pin(plan.send(context, is_staged)).await.map_err(|failure| match failure {
         failure if is_cas_mismatch(&failure) => plan.conflict(),
-        failure if is_staged && failure.code == "MALFORMED_JSON" => {
+        failure if is_staged && failure.is(Code::MALFORMED_JSON) => {
             Failure::invalid("A staged version cannot hold a number beyond ±(2⁵³−1), or more than 31 levels.")
                 .with_hint("Nothing was saved. Save it as the current version, or change that variable to text.")
         }

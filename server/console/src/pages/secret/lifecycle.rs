@@ -1,6 +1,6 @@
 //! Promoting, rolling back, deleting and undeleting. Each form names the state that the person saw.
 
-use keyward_api::texts;
+use keyward_api::error::Code;
 use keyward_model::Timestamp;
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ pub(super) async fn move_alias(context: &Context) -> Outcome {
     let path = place.api("aliases");
     let body = json!({"alias": alias, "version": version, "expected_previous_version": expected});
     context.send(Call::post(&path).body(body)).await.map_err(|failure| {
-        if failure.message.contains(texts::ALIAS_MISMATCH) {
+        if failure.is(Code::ALIAS_CAS_MISMATCH) {
             return conflict(format!("The alias “{alias}” has moved since you opened this page."), RELOAD);
         }
         needs(failure, "update", &path)

@@ -1,7 +1,7 @@
 //! The mount and name of a secret, and the calls that every page of it needs.
 
+use keyward_api::error::Code;
 use keyward_api::mounts::MountInfo;
-use keyward_api::texts;
 use keyward_model::secret_uri;
 use serde_json::Value;
 
@@ -234,7 +234,7 @@ pub(super) fn conflict(message: impl Into<String>, hint: &str) -> Failure {
 
 /// Whether a write failed by its compare-and-swap.
 pub(super) fn is_cas_mismatch(failure: &Failure) -> bool {
-    failure.code == "CAS_MISMATCH" || failure.message.contains(texts::CAS_MISMATCH)
+    failure.is(Code::CAS_MISMATCH)
 }
 
 /// A parameter that is a version; `None` if it is empty.

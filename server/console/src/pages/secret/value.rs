@@ -1,5 +1,6 @@
 //! Reads of a value. Only POST routes make them, and the API records each.
 
+use keyward_api::error::Code;
 use keyward_model::secret_uri::{self, Form, SecretUri};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,7 +79,7 @@ pub(super) async fn only(
     field: &str,
 ) -> Result<Fields, Failure> {
     match read(context, place, version, Some(field)).await {
-        Err(failure) if failure.code == "SECRET_KEY_NOT_FOUND" => Ok(Fields::new()),
+        Err(failure) if failure.is(Code::SECRET_KEY_NOT_FOUND) => Ok(Fields::new()),
         result => result.map(|read| read.fields).map_err(explain),
     }
 }
@@ -96,10 +97,10 @@ pub(super) fn with_ticket(context: &Context, call: Call) -> Result<Call, Failure
 
 /// Words the failure of a read for a person.
 pub(super) fn explain(failure: Failure) -> Failure {
-    if failure.is_denied() && failure.code != keyward_api::conditions::STEP_UP_REQUIRED {
+    if failure.is_denied() && !failure.is(Code::STEP_UP_REQUIRED) {
         let message = format!("The read was refused: {}", failure.message);
         Failure { code: READ_REFUSED.to_owned(), message, ..failure }
-    } else if failure.is_absent() && failure.code.is_empty() {
+    } else if failure.is_absent() && !failure.is_problem() {
         Failure::new(failure.status, "There is no value: the secret does not exist, or this version is deleted.")
     } else {
         failure

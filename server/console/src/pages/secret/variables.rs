@@ -5,6 +5,7 @@
 //! try that.
 
 use askama::Template;
+use keyward_api::error::Code;
 use serde_json::{Value, json};
 
 use super::place::{SecretAddress, version_param};
@@ -95,7 +96,7 @@ pub(super) async fn names(context: &Context) -> Outcome {
 /// The server's list of names in the form of `subkeys`, which also tells empty values. `None` if it is refused.
 async fn bare_names(context: &Context, place: &SecretAddress) -> Option<Result<Value, Failure>> {
     let result = verbs::names(context, place).await.ok()?;
-    let is_absent = result.deleted || result.code.as_deref() == Some("SECRET_NOT_FOUND");
+    let is_absent = result.deleted || Code::SECRET_NOT_FOUND.matches(result.code.as_deref());
     if !is_absent && !result.is_done() {
         return None;
     }

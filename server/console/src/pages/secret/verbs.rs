@@ -110,7 +110,8 @@ pub(super) fn require_done(result: OperationResult) -> Result<OperationResult, F
     let code = result.code.unwrap_or_default();
     let status = if result.approval_id.is_some() { StatusCode::FORBIDDEN } else { StatusCode::BAD_REQUEST };
     let message = if result.detail.is_empty() { result.title } else { result.detail };
-    Err(Failure { code, ..Failure::new(status, message) })
+    let body = Box::new(serde_json::json!({ "approval_id": result.approval_id }));
+    Err(Failure { code, body, ..Failure::new(status, message) })
 }
 
 async fn run(

@@ -21,7 +21,7 @@ fn login_record_has_method_principal_and_outcome() {
         recorded(Some(Principal::Entity(entity)), Some("accessor"), EventOutcome::Success, None),
         (EventKind::AuthSuccess, Some(("entity", entity.to_uuid())), "userpass".into(), true)
     );
-    let refusal = Refusal::LoginFailed("invalid username or password");
+    let refusal = Refusal::LoginFailed("invalid username or password".into());
     assert!(refusal.is_denial());
     for (outcome, code) in [(EventOutcome::Deny, refusal.parts().code), (EventOutcome::Error, "UNAVAILABLE")] {
         let failed = (EventKind::AuthFailure, Some(("alias", "rr1.1.x".into())), "userpass".into(), false);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use keyward_api::denial::Lack;
+use keyward_api::error::Code;
 use keyward_policy::Operation;
 use parking_lot::Mutex;
 
@@ -64,6 +65,11 @@ impl Denial {
     /// The hint, if the denied caller may see it.
     pub fn hint(&self) -> Option<&str> {
         self.details.as_ref().filter(|details| details.hint_visible || details.lacks.is_some())?.hint.as_deref()
+    }
+
+    /// The cause that the hint describes, if the denied caller may see the hint.
+    pub fn cause(&self) -> Option<Code> {
+        self.hint().and(self.details.as_ref()?.cause)
     }
 }
 
@@ -130,13 +136,12 @@ impl Worker {
             explanation.outcome = Outcome::Remote;
         }
 
-        let hint = remote
+        let conditional = "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping";
+        let (hint, cause) = remote
             .as_ref()
-            .map(|denial| denial.hint().to_owned())
-            .or_else(|| explanation.hint(question))
-            .unwrap_or_else(|| {
-                "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping".to_owned()
-            });
+            .map(|denial| (denial.hint().to_owned(), None))
+            .or_else(|| explanation.hint_and_cause(question))
+            .unwrap_or_else(|| (conditional.to_owned(), Some(Code::ACL_POLICY_DENIES)));
 
         let near = explanation.rules.as_ref().filter(|_| explanation.outcome == Outcome::NotPermitted);
         let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().take(RULES_MAX);
@@ -150,7 +155,8 @@ impl Worker {
 
         // The rules' own hint lists all that they permit, but may tell of the secret.
         let has_own_hint = knows_secret && explanation.rules.as_ref().is_some_and(|rules| !rules.needs.is_empty());
-        let hint = lacks.as_ref().filter(|_| !has_own_hint).map_or(hint, Lack::hint);
+        let (hint, cause) =
+            lacks.as_ref().filter(|_| !has_own_hint).map_or((hint, cause), |lack| (Lack::hint(lack), None));
 
         Ok(DenialDetails {
             uri: question.uri(self.tables()?.mounts.scheme_of(&question.mount)),
@@ -165,6 +171,7 @@ impl Worker {
                 })
                 .collect(),
             hint: Some(truncate(&hint)),
+            cause,
             // If ACL policies allow the request, only rules can deny it, and saying so reveals nothing.
             hint_visible: knows_secret
                 || (!by_id && missing.is_none() && self.rights(session)?.acl_for(question, Some(request))?.allowed),

@@ -1,6 +1,6 @@
 //! Explains a decision and what would change it.
 
-use keyward_api::texts::{IN_ACL_POLICY, RULE_FORBIDS};
+use keyward_api::error::Code;
 use keyward_cedar::{Action, Effect, Explanation};
 use keyward_policy::{AclRequest, Verdict};
 use serde_json::{Map, Value};
@@ -132,26 +132,39 @@ impl RuleEvaluator<'_> {
 impl ExplainedDecision {
     /// A short hint at what is missing or what blocks the request. `None` if it is allowed.
     pub fn hint(&self, question: &AccessRequest<'_>) -> Option<String> {
-        if self.outcome == Outcome::NotPermitted && self.other_route.is_some() {
-            return self.other_route.clone();
+        self.hint_and_cause(question).map(|(hint, _)| hint)
+    }
+
+    /// The hint, and the cause by which clients know what it says.
+    pub(super) fn hint_and_cause(&self, question: &AccessRequest<'_>) -> Option<(String, Option<Code>)> {
+        if self.outcome == Outcome::NotPermitted
+            && let Some(hint) = &self.other_route
+        {
+            return Some((hint.clone(), (hint != owner::HINT).then_some(Code::ACL_POLICY_DENIES)));
         }
 
         let needs = self.rules.as_ref().map_or(&[][..], |rules| &rules.needs);
         Some(match self.outcome {
             Outcome::Allowed => return None,
-            Outcome::NotPermitted if self.acl_denies => format!("an ACL policy denies {}", question.acl.1),
-            Outcome::NotPermitted | Outcome::Forbidden if !needs.is_empty() => format!("needs {}", needs.join(" and ")),
+            Outcome::NotPermitted if self.acl_denies => {
+                (format!("an ACL policy denies {}", question.acl.1), Some(Code::ACL_POLICY_DENIES))
+            }
+            Outcome::NotPermitted | Outcome::Forbidden if !needs.is_empty() => {
+                (format!("needs {}", needs.join(" and ")), None)
+            }
             Outcome::NotPermitted if question.action == Action::BreakGlass => {
-                "needs a rule with the action `secrets:read-break-glass`".to_owned()
+                ("needs a rule with the action `secrets:read-break-glass`".to_owned(), None)
             }
             Outcome::NotPermitted => {
                 let capability = question.acl.0.capability().unwrap_or_default();
-                format!("needs `{capability}` on {} {IN_ACL_POLICY}", question.acl.1)
+                (format!("needs `{capability}` on {} in an ACL policy", question.acl.1), Some(Code::NEEDS_CAPABILITY))
             }
-            Outcome::Forbidden => RULE_FORBIDS.to_owned(),
-            Outcome::Unfulfillable => "a rule has an obligation that this server cannot meet".to_owned(),
-            Outcome::OtherMount => "the tenant may not use this mount".to_owned(),
-            Outcome::Remote | Outcome::Unbound | Outcome::Unanswered => RemoteDenial::default().hint().to_owned(),
+            Outcome::Forbidden => ("a rule forbids it".to_owned(), Some(Code::RULE_FORBIDS)),
+            Outcome::Unfulfillable => ("a rule has an obligation that this server cannot meet".to_owned(), None),
+            Outcome::OtherMount => ("the tenant may not use this mount".to_owned(), None),
+            Outcome::Remote | Outcome::Unbound | Outcome::Unanswered => {
+                (RemoteDenial::default().hint().to_owned(), None)
+            }
         })
     }
 

@@ -1,7 +1,7 @@
 //! The key that a token is bound to: `cnf` of RFC 7800.
 
 use http::HeaderName;
-use keyward_api::texts::{BOUND_TO_CERTIFICATE, BOUND_TO_KEY};
+use keyward_api::error::Code;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
@@ -67,13 +67,17 @@ impl Binding {
     }
 
     /// Checks the certificate of a request, or that it has a proof. The proof's key is compared when it is verified.
-    pub(super) fn check(&self, request: &Request) -> Result<(), String> {
+    pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         match self {
-            Self::Key(_) if request.dpop.is_none() => {
-                Err(format!("{BOUND_TO_KEY}: send it as `Authorization: DPoP <token>`, with a proof"))
-            }
+            Self::Key(_) if request.dpop.is_none() => Err(Refusal::BoundToken(
+                Code::BOUND_TO_KEY,
+                "the token is bound to a key: send it as `Authorization: DPoP <token>`, with a proof",
+            )),
             Self::Certificate(x5t) if request.certificate.as_ref().is_none_or(|sent| sent.thumbprint() != x5t) => {
-                Err(format!("{BOUND_TO_CERTIFICATE} that this connection does not have"))
+                Err(Refusal::BoundToken(
+                    Code::BOUND_TO_CERTIFICATE,
+                    "the token is bound to a certificate that this connection does not have",
+                ))
             }
             Self::Key(_) | Self::Certificate(_) => Ok(()),
         }

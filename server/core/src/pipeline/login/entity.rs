@@ -99,7 +99,7 @@ fn find(context: &Context<'_>, draft: &mut Draft<'_>, caller: &LoginIdentity) ->
         Ok((id, asserted.apply(draft, mount, &caller.alias, id, identity, stores_metadata)?))
     });
     if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
-        let cause = if is_disabled { "the entity is disabled" } else { text.as_ref() };
+        let cause = if is_disabled { "the entity is disabled" } else { &**text };
         causes::record(context, &format!("{cause} (alias {:?})", caller.alias));
     }
 

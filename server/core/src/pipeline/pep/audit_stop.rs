@@ -5,7 +5,6 @@
 
 use std::sync::atomic::Ordering;
 
-use keyward_api::texts::{AUDIT_SINK_DOWN, NOTHING_DONE};
 use keyward_wire::response::ApiResponse;
 
 use crate::error::{Problem, Refusal};
@@ -27,7 +26,7 @@ pub(super) fn applies(app: &App, endpoint: &Endpoint) -> bool {
 
 #[cold]
 pub(super) fn response(request: &Request) -> ApiResponse {
-    let text = format!("{AUDIT_SINK_DOWN} or too far behind, so {NOTHING_DONE}; `keyward doctor` shows the cause");
+    let text = "an audit sink is down or too far behind, so nothing was done; `keyward doctor` shows the cause";
     let response = error_response::render(request, &Refusal::Described(Problem::AUDIT_UNAVAILABLE, text.into()));
     ApiResponse { retry_after_s: Some(RETRY_AFTER_S), ..response }
 }

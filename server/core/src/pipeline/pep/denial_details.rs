@@ -4,8 +4,9 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use keyward_api::conditions::ENTITY_DISABLED;
+use keyward_api::error::{CAUSE_HEADER, Code, DECISION_HEADER, HINT_HEADER};
 use keyward_cedar::{Sender, is_purpose};
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::{Value, json};
@@ -21,9 +22,6 @@ use crate::request::access::AccessRequest;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 
-const CODE: HeaderName = HeaderName::from_static("keyward-code");
-const DECISION: HeaderName = HeaderName::from_static("keyward-decision");
-const HINT: HeaderName = HeaderName::from_static("keyward-hint");
 /// Maximum length of a hint in a header, in bytes.
 const HINT_BYTES_MAX: usize = 256;
 
@@ -183,14 +181,19 @@ pub(super) fn add_to_response(
 ) -> ApiResponse {
     if audit.login.is_some() {
         let id = audit.details.as_ref().and_then(|details| details.decision_id.as_deref());
-        response.headers.extend(id.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (DECISION, id)));
+        response.headers.extend(id.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (DECISION_HEADER, id)));
     }
 
-    let (id, hint) = match &audit.denial {
-        Some(denial) => (Some(&*denial.id), denial.hint()),
-        None if *refusal == Refusal::ENTITY_DISABLED => (None, Some(ENTITY_DISABLED)),
+    let (id, hint, cause) = match &audit.denial {
+        Some(denial) => (Some(&*denial.id), denial.hint(), denial.cause()),
+        None if *refusal == Refusal::ENTITY_DISABLED => (None, Some(ENTITY_DISABLED), Some(Code::ENTITY_DISABLED)),
         None => return response,
     };
+    if let Some(cause) = cause
+        && response.headers.iter().all(|(name, _)| *name != CAUSE_HEADER)
+    {
+        response.headers.push((CAUSE_HEADER, HeaderValue::from_static(cause.as_str())));
+    }
 
     if request.api != Api::Vault {
         if let ResponseBody::Problem(text) = &mut response.form
@@ -208,7 +211,7 @@ pub(super) fn add_to_response(
     }
 
     // Vault's clients depend on the body of an error, so the details go into headers.
-    let fields = [(CODE, Some(refusal.parts().code)), (DECISION, id), (HINT, hint)];
+    let fields = [(DECISION_HEADER, id), (HINT_HEADER, hint)];
     let fields =
         fields.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(header_safe(text?)).ok()?)));
     response.headers.extend(fields);

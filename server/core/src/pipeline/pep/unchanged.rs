@@ -4,7 +4,6 @@
 //! name. A watch covers the time from that read to the command, where [`Context::write`] checks it.
 
 use http::Method;
-use keyward_api::texts::OVERTAKEN;
 use keyward_api::unchanged::{UNCHANGED_HEADER, state};
 use keyward_model::secret_uri::escaped;
 use serde_json::Value;
@@ -42,7 +41,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<(), Refusal> {
     };
 
     if hex::encode(Sha256::digest(state(&response["data"], &members))) != digest {
-        return Err(Refusal::malformed(OVERTAKEN));
+        return Err(Refusal::OVERTAKEN);
     }
     request.watch.replace(Some(watch));
     Ok(())

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::texts::ALL_LEASES;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
@@ -93,7 +92,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     let leases: Vec<_> = oldest.into_values().map(|entry| describe(entry, kind, &tables.mounts)).collect();
     let mut response = ApiResponse::data(&json!({ "lease_count": leases.len(), "leases": leases }));
     if found > limit {
-        response.warn(format!("there are more than {limit} such leases; `{ALL_LEASES}` lists all"));
+        response.warn(format!("there are more than {limit} such leases; `limit=none` lists all"));
     }
 
     if kind == Kind::Revoking && pause::is_paused(worker)? {

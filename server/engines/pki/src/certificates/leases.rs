@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::time::Duration;
 
-use keyward_api::texts;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -82,5 +81,5 @@ async fn revoke(worker: &Worker, lease: &Lease) -> Result<(), Refusal> {
 }
 
 fn not_renewable() -> Refusal {
-    Refusal::malformed(texts::NOT_RENEWABLE)
+    Refusal::NOT_RENEWABLE
 }

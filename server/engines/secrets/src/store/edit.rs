@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::texts::CLASSIFIED_LOWER;
 use keyward_api::variables::{EditedKeys, Existing};
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, KeySource, Read, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -246,7 +245,10 @@ impl EditBase {
 pub(super) fn check_class(source: u8, destination: u8) -> Result<(), Refusal> {
     // The copy could otherwise be read without what the class of its source demands.
     if destination < source {
-        return Err(Refusal::explained(Problem::ACCESS_DENIED, CLASSIFIED_LOWER));
+        return Err(Refusal::explained(
+            Problem::ACCESS_DENIED,
+            "the secret at the destination is classified lower than the source: raise it first",
+        ));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::error::Code;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, Reason};
 use keyward_core::error::{Problem, Refusal};
@@ -586,6 +587,9 @@ impl From<ChangeError> for Refusal {
             ChangeError::Kv(error) => error.into(),
             ChangeError::Lifecycle(error @ LifecycleError::VersionNotFound(_)) => {
                 Self::AbsentBecause(error.to_string().into())
+            }
+            ChangeError::Lifecycle(error @ LifecycleError::AliasMismatch { .. }) => {
+                Self::malformed_as(Code::ALIAS_CAS_MISMATCH, error.to_string())
             }
             ChangeError::Lifecycle(error) => Self::malformed(error.to_string()),
             ChangeError::Refused(refusal) => refusal,

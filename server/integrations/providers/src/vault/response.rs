@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use keyward_api::texts::NAMESPACE_NOT_FOUND;
+use keyward_api::error::{Code, Codes, ignored_parameters};
 use keyward_model::{SecretBytes, Timestamp, duration};
 use keyward_outbound::Response;
 use serde::Deserialize;
@@ -155,7 +155,7 @@ pub(super) fn page(response: &Response) -> Result<Page, Fault> {
     let names = data.and_then(|data| data.keys).or_else(|| warnings.as_ref().map(|_| Vec::new()));
     let mut names = names.ok_or_else(|| Fault::Protocol("the response has no list".into()))?;
     names.sort_unstable();
-    let ignores_limit = |warning: &String| warning.contains("unrecognized parameters") && warning.contains("limit");
+    let ignores_limit = |warning: &String| ignored_parameters(warning).contains(&"limit");
     Ok(Page { names, is_unpaged: warnings.iter().flatten().any(ignores_limit) })
 }
 
@@ -195,28 +195,19 @@ fn envelope(response: &Response) -> Result<Envelope<&RawValue>, Fault> {
 /// has a different message.
 pub(super) fn is_invalid_token(response: &Response) -> bool {
     response.status == StatusCode::FORBIDDEN
-        && errors(response).iter().any(|error| error == "permission denied" || error.contains("invalid token"))
+        && codes(response).is_any(&[Code::INVALID_TOKEN, Code::CALLER_REJECTED, Code::ENTITY_DISABLED])
 }
 
 /// Returns why the failed change with this response may have been done, unless the store certainly refused it. A proxy
 /// can send any 5xx status after it passed the request on, and the store can fail after it wrote.
 pub(super) fn unknown_outcome(response: &Response) -> Option<&'static str> {
-    /// Parts of the errors that a store returns before it changes anything.
-    const REFUSALS: [&str; 7] = [
-        "is sealed",
-        "has been locked",
-        "no active Vault instance found",
-        "active cluster node not found",
-        "duplicate key",
-        "failed to parse JSON",
-        "nothing was changed",
-    ];
-
-    let is_refusal = |error: &String| REFUSALS.iter().any(|text| error.contains(text));
+    let is_refusal = |codes: Codes| {
+        codes.had_no_effect() || codes.is_any(&[Code::NAMESPACE_LOCKED, Code::MALFORMED_JSON, Code::PAYLOAD_TOO_LARGE])
+    };
     match response.status.as_u16() {
         200..300 => Some("its response cannot be read"),
         300..500 => None,
-        _ if errors(response).iter().any(is_refusal) => None,
+        _ if is_refusal(codes(response)) => None,
         502 | 504 => Some("its proxy or load balancer got no response from it"),
         503 => Some("it or its proxy reports that it is not available"),
         _ => Some("it has an internal error"),
@@ -226,18 +217,20 @@ pub(super) fn unknown_outcome(response: &Response) -> Option<&'static str> {
 /// Converts an error response.
 pub(super) fn to_fault(response: &Response) -> Fault {
     let message = errors(response).join("; ");
-    let mentions = |text: &str| message.contains(text);
+    let codes = codes(response);
     match response.status.as_u16() {
-        400 if mentions("check-and-set parameter did not match") => Fault::CasMismatch,
-        400 if mentions("Upgrading from non-versioned") => Fault::Unavailable("its mount is being upgraded"),
+        400 if codes.is(Code::CAS_MISMATCH) => Fault::CasMismatch,
+        400 if codes.is(Code::MOUNT_UPGRADING) => Fault::Unavailable("its mount is being upgraded"),
         400 => Fault::Invalid(truncate_message(&message)),
         // HashiCorp Vault responds with 500 to JSON that it rejects.
-        500 if mentions("duplicate key") || mentions("failed to parse JSON") => {
+        500 if codes.is_any(&[Code::MALFORMED_JSON, Code::PAYLOAD_TOO_LARGE]) => {
             Fault::Invalid(truncate_message(&message))
         }
-        403 | 404 if mentions(NAMESPACE_NOT_FOUND) => Fault::Unavailable("it has no namespace of that name"),
+        403 | 404 if codes.is(Code::TENANT_HEADER_MISMATCH) => Fault::Unavailable("it has no namespace of that name"),
         403 => Fault::DENIED,
-        404 if mentions("no handler for route") => Fault::Unavailable("it has no mount of that name"),
+        404 if codes.is(Code::NO_ROUTE) && !codes.is(Code::UNSUPPORTED_PATH) => {
+            Fault::Unavailable("it has no mount of that name")
+        }
         404 if is_other_engine(response) => Fault::Protocol("the KV version of its mount has changed".into()),
         // A 404 with a message is not about the secret, and must not pass for its absence.
         404 if message.is_empty() => Fault::Absent,
@@ -245,14 +238,21 @@ pub(super) fn to_fault(response: &Response) -> Fault {
         413 => Fault::Invalid("it exceeds the store's size limit".into()),
         412 => BEHIND,
         429 => RATE_LIMITED,
-        503 if mentions("sealed") => Fault::Unavailable("it is sealed"),
-        503 if mentions("locked") => Fault::Unavailable("its namespace is locked"),
-        500 | 503 if mentions("active") => Fault::Unavailable("it is a standby, and no node is active"),
+        503 if codes.is(Code::SEALED) => Fault::Unavailable("it is sealed"),
+        503 if codes.is(Code::NAMESPACE_LOCKED) => Fault::Unavailable("its namespace is locked"),
+        500 | 503 if codes.is_any(&[Code::NO_LEADER, Code::LEADERSHIP_LOST]) => {
+            Fault::Unavailable("it is a standby, and no node is active")
+        }
         502 | 504 => Fault::Unavailable("its proxy or load balancer cannot reach it"),
         503 => Fault::Unavailable("it reports that it is not available"),
         500.. => Fault::Unavailable("it has an internal error"),
         status => Fault::Protocol(format!("its status is {status}").into()),
     }
+}
+
+/// Reads only `errors` from the body, which may also hold secrets.
+fn codes(response: &Response) -> Codes {
+    Codes::read(response.status.as_u16(), &response.headers, &serde_json::json!({ "errors": errors(response) }))
 }
 
 fn errors(response: &Response) -> Vec<String> {

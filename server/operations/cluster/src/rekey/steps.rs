@@ -1,6 +1,6 @@
 //! The rekey steps that accept keys: current keys to authorise the rekey, then new shares to verify them.
 
-use keyward_api::texts::ROOT_KEY_UNREADABLE;
+use keyward_api::error::Code;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_model::SecretBytes;
@@ -158,7 +158,10 @@ pub(crate) async fn verify_keys(
         context.worker.app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
     }
     if seal_keys::unlock(seals, with, keys).await?.is_none() {
-        return Err(Refusal::malformed(format!("{ROOT_KEY_UNREADABLE}: {}", seal_keys::INVALID_KEY)));
+        return Err(Refusal::malformed_as(
+            Code::WRONG_CEREMONY_KEYS,
+            format!("failed to read root key: {}", seal_keys::INVALID_KEY),
+        ));
     }
 
     Ok(())

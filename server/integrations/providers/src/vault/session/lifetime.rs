@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
+use keyward_api::error::Warning;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_outbound::Response;
 use serde::Deserialize;
@@ -141,7 +142,7 @@ impl Sessions {
 
         // A periodic token ignores the increment. Its period may be that of a role, which the lookup does not show.
         let renewal = response::parse::<Envelope<IgnoredAny>>(response::succeeded(&response)?)?;
-        let was_cut = renewal.warnings.iter().flatten().any(|warning| warning.starts_with("TTL of"));
+        let was_cut = renewal.warnings.iter().flatten().any(|warning| Warning::TtlCapped.matches(warning));
         if token.period == 0 && was_cut {
             return Ok(after(renewal.auth.ok_or_else(|| unexpected("a renewal without a TTL"))?.lease_duration));
         }
