@@ -3,9 +3,6 @@
 use keyward_model::text::quoted;
 use serde::{Deserialize, Serialize};
 
-/// Returns a [`Connection`] in the `data` of Vault's envelope, without a token. `address` is the one that the caller uses.
-pub const PATH: &str = "sys/connection";
-
 /// Precedes the fingerprint of the CA in a link.
 pub const FINGERPRINT_PREFIX: &str = "ca-";
 
@@ -14,8 +11,19 @@ pub fn is_for_pods(address: &str) -> bool {
     address.ends_with(".svc") || address.contains(".svc:")
 }
 
+/// The query for the addresses of a server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ConnectionQuery {
+    /// The URL at which the caller has reached the server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+}
+
 /// The addresses and the CA of a server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ServerConnection))]
 pub struct Connection {
     /// The URL to give to others, without a slash at its end.
     pub address: String,

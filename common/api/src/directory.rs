@@ -1,14 +1,16 @@
-//! People, machines and groups by name, and what each can reach: `/v1/sys/directory`. Times are RFC 3339, in UTC.
+//! People, machines and groups by name, and what each can reach. Times are RFC 3339, in UTC.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The request header of a client that shows callers to a person. It gets their labels in place of their stored names.
 pub const LABELS_HEADER: &str = "keyward-labels";
 
-/// The kind of a [`Party`].
+/// The kind of a party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PartyKind))]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// A person.
@@ -32,6 +34,7 @@ impl Kind {
 
 /// A person, machine or group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Party {
     /// Its kind.
     pub kind: Kind,
@@ -39,6 +42,7 @@ pub struct Party {
     pub name: String,
     /// The shortest name that means only this party. A search by text has it only where two names are the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub label: Option<String>,
     /// A name that means only this party: `id:UUID`, or a login.
     pub reference: String,
@@ -52,8 +56,30 @@ pub struct Party {
     pub disabled: bool,
 }
 
-/// The `data` of `GET sys/directory/search`.
+/// The query of a search. `name` takes the place of `ids`, and both that of `q`.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PartyQuery {
+    /// A part of a name, in any case.
+    pub q: Option<String>,
+    /// A whole name, whose readings are wanted.
+    pub name: Option<String>,
+    /// Ids of entities and groups, separated by commas.
+    pub ids: Option<String>,
+    /// Only parties of this kind.
+    pub kind: Option<Kind>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most parties on a page; by default 100.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000))]
+    pub limit: Option<usize>,
+}
+
+/// The parties that a search has found.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PartyMatches))]
 pub struct Matches {
     /// One page, in the order of the names.
     pub parties: Vec<Party>,
@@ -63,8 +89,18 @@ pub struct Matches {
     pub next: Option<String>,
 }
 
-/// The `data` of `GET sys/directory/access`.
+/// The query for the rights of one party.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PartyAccessQuery))]
+#[serde(deny_unknown_fields)]
+pub struct AccessQuery {
+    /// A person, machine or group.
+    pub name: String,
+}
+
+/// The rights of one party.
 #[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PartyAccess))]
 pub struct Access {
     /// The party that the name means.
     pub party: Party,
@@ -76,6 +112,7 @@ pub struct Access {
 
 /// The decision about some actions on a path. A right on a narrower path overrides it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PartyRight))]
 pub struct Right {
     /// A secret or role, a folder with a trailing slash, or a pattern of an ACL policy with `+` or `*`.
     pub path: String,

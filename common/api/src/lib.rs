@@ -32,6 +32,7 @@ pub mod error;
 pub mod events;
 pub mod execute;
 pub mod explanations;
+pub mod external;
 pub mod grant_requests;
 pub mod grants;
 pub mod health;

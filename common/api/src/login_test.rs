@@ -1,9 +1,23 @@
-//! `auth/MOUNT/test/USER`: a trial of a directory login, which issues no token.
+//! A trial of a directory login, which issues no token.
 
 use serde::{Deserialize, Serialize};
 
+use crate::Hidden;
+
+/// A request for a trial.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LoginTestRequest {
+    /// The user's password, which a mount without `binddn` may need.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
+    pub password: Option<Hidden>,
+}
+
 /// The course and the result of a trial.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LoginTest {
     /// The operations in the directory, in order.
     pub steps: Vec<Step>,
@@ -25,6 +39,7 @@ pub struct LoginTest {
 
 /// One operation in the directory.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LoginTestStep))]
 pub struct Step {
     /// `connect`, `bind` or `search`.
     pub operation: String,
@@ -40,6 +55,7 @@ pub struct Step {
 
 /// An object that gives policies.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicySource {
     /// Its path in the API.
     pub path: String,

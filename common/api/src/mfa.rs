@@ -6,7 +6,7 @@
 //! - Without it, `auth.client_token` is empty and `auth.mfa_requirement` is a [`Requirement`]. Send a [`Validate`].
 //! - If the person has no factor yet, the token's metadata has [`ENROLMENT_METADATA`], and the token can only enrol.
 //!
-//! A recovery code is accepted wherever a code is, except by [`CONFIRM`].
+//! A recovery code is accepted wherever a code is, except to confirm a new key.
 
 use std::collections::BTreeMap;
 
@@ -27,22 +27,6 @@ pub const NOT_ENROLLED: &str = "no second factor is set up";
 
 /// `POST` a [`Validate`], without a token. Returns the `auth` of the login.
 pub const VALIDATE: &str = "sys/mfa/validate";
-/// `GET` the caller's [`Status`].
-pub const STATUS: &str = "sys/mfa/status";
-/// `POST` a [`MethodChoice`]. Returns an [`Enrolment`]. Needs a recent second factor if the person has one.
-pub const ENROL: &str = "sys/mfa/enrol";
-/// `POST` a [`Code`] of the new key, with the token that began the enrolment. Returns [`RecoveryCodes`].
-///
-/// The token is stepped up. If the response has an `auth`, that token replaces the caller's: it completes the login of a
-/// token that could only enrol, or succeeds a batch token.
-pub const CONFIRM: &str = "sys/mfa/confirm";
-/// `POST` a [`Code`] to step up the token. Returns [`Verified`]; for a batch token, which cannot change, also an `auth`
-/// with its successor.
-pub const VERIFY: &str = "sys/mfa/verify";
-/// `POST` without a body to replace the [`RecoveryCodes`]. Needs a recent second factor.
-pub const RECOVERY_CODES: &str = "sys/mfa/recovery-codes";
-/// `POST` a [`MethodChoice`] to remove a factor. Needs a recent second factor.
-pub const REMOVE: &str = "sys/mfa/remove";
 
 /// The `auth.mfa_requirement` of a login that waits for a second factor.
 #[derive(Debug, Default, Deserialize)]
@@ -86,23 +70,29 @@ pub struct Validate {
     pub mfa_payload: BTreeMap<String, Vec<Hidden>>,
 }
 
-/// The body of [`ENROL`] and [`REMOVE`].
-#[derive(Debug, Default, Serialize)]
+/// The method in which to enrol, or whose factor to remove.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaMethodChoice))]
+#[serde(deny_unknown_fields)]
 pub struct MethodChoice {
-    /// The id or name of a method. `None` lets the server choose, if there is an obvious one.
+    /// The id or name of a method. Without it the server chooses, if there is an obvious one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
 }
 
-/// The body of [`CONFIRM`] and [`VERIFY`].
-#[derive(Debug, Serialize)]
+/// A code of an authenticator app, or a recovery code.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaCode))]
+#[serde(deny_unknown_fields)]
 pub struct Code {
     /// The code. Spaces and hyphens are ignored.
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
     pub code: Hidden,
 }
 
-/// The `data` of [`STATUS`].
+/// The second factors of an entity.
 #[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaStatus))]
 pub struct Status {
     /// The caller's entity; empty if the token has none, and so cannot have a second factor.
     pub entity_id: String,
@@ -116,12 +106,13 @@ pub struct Status {
     pub locked_until: Option<String>,
     /// Whether this token can only enrol.
     pub enrolment_required: bool,
-    /// Whether every login of the entity needs a second factor. Absent for a token without an entity.
+    /// Whether every login of the entity needs a second factor. It is null for a token without an entity.
     pub asked_at_login: Option<bool>,
 }
 
 /// A confirmed factor.
 #[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaFactor))]
 pub struct Factor {
     /// The id of its method.
     pub method_id: String,
@@ -131,32 +122,46 @@ pub struct Factor {
     pub created_at: String,
 }
 
-/// The `data` of [`ENROL`].
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+/// A new key, which counts once it is confirmed.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaEnrolment))]
 pub struct Enrolment {
     /// The id of the method.
     pub method_id: String,
     /// The `otpauth://` URL, for a QR code.
-    pub url: Option<Hidden>,
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
+    pub url: Hidden,
     /// The key in base 32, for typing.
-    pub secret: Option<Hidden>,
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
+    pub secret: Hidden,
     /// Until when it can be confirmed, in RFC 3339.
     pub expires_at: String,
 }
 
-/// The `data` of [`CONFIRM`] and [`RECOVERY_CODES`].
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+/// New recovery codes.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaRecoveryCodes))]
 pub struct RecoveryCodes {
     /// Each works once. They replace all earlier ones, and are not shown again.
+    #[cfg_attr(test, schema(value_type = Vec<String>))]
     pub recovery_codes: Vec<Hidden>,
-    /// As in [`Status`]; only from [`CONFIRM`].
+    /// After a confirmation: whether every login of the entity needs a second factor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub asked_at_login: Option<bool>,
 }
 
-/// The `data` of [`VERIFY`].
+/// The enforcement that requires a second factor of a person or group.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaEnforcement))]
+pub struct Enforcement {
+    /// Its path. Deleting that ends the requirement.
+    pub path: String,
+}
+
+/// An accepted code.
 #[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MfaVerified))]
 pub struct Verified {
     /// The time of the proof, in RFC 3339.
     pub mfa_at: String,

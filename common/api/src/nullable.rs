@@ -1,6 +1,6 @@
 //! A field in which null differs from absence.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Takes null even under [`crate::Null::Invalid`]. The field is required unless it has `#[serde(default)]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,13 @@ impl<T> From<Option<T>> for Nullable<T> {
     fn from(value: Option<T>) -> Self {
         Self::Present(value)
     }
+}
+
+/// Reads a setting that null clears, as in Vault: the coercion of a loose route makes null empty, false or 0.
+///
+/// The field needs `#[serde(default)]`, and its route [`crate::Null::OnlyInOption`].
+pub(crate) fn null_as_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(setting: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(setting).map(Some)
 }
 
 /// The name by which the reader knows [`OrNull`].

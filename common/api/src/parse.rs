@@ -6,6 +6,8 @@
 mod error;
 mod reader;
 
+use std::collections::BTreeMap;
+
 use keyward_model::Secret;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer};
@@ -34,8 +36,12 @@ pub struct Coercion {
     pub integer: fn(&str) -> Option<i64>,
     /// For a string.
     pub text: fn(&str) -> Option<String>,
+    /// For a [`Hidden`](crate::Hidden), which keeps all its bytes.
+    pub verbatim: fn(&str) -> Option<String>,
     /// For a list of strings.
     pub texts: fn(&str) -> Option<Vec<String>>,
+    /// For a map of strings.
+    pub pairs: fn(&str) -> Option<BTreeMap<String, String>>,
 }
 
 /// Reads a response from its JSON body.

@@ -53,9 +53,13 @@ pub mod grants;
 pub mod hooks;
 pub mod incidents;
 pub mod leases;
+pub mod logins;
+pub mod mfa;
 pub mod notifications;
 pub mod reports;
 pub mod rotations;
+pub mod team;
+pub mod tenants;
 
 subjects! {
     audit
@@ -68,7 +72,11 @@ subjects! {
     hooks
     incidents
     leases
+    logins
+    mfa
     notifications
     reports
     rotations
+    team
+    tenants
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use keyward_model::{Secret, Wipe as _};
+use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
@@ -56,7 +57,26 @@ impl Serialize for Hidden {
 
 impl<'de> Deserialize<'de> for Hidden {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::new)
+        // A `String` asks for `deserialize_string`, where a request's text loses its byte-order mark.
+        deserializer.deserialize_str(Verbatim)
+    }
+}
+
+struct Verbatim;
+
+impl Visitor<'_> for Verbatim {
+    type Value = Hidden;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Hidden, E> {
+        Ok(Hidden::new(text))
+    }
+
+    fn visit_string<E: serde::de::Error>(self, text: String) -> Result<Hidden, E> {
+        Ok(Hidden::new(text))
     }
 }
 

@@ -1,27 +1,4 @@
-//! People, machines and their access. The server writes these same types, in the `data` of Vault's envelope.
-//!
-//! | request | body | response |
-//! |---|---|---|
-//! | `GET sys/people`, `GET sys/machines`, with `after` | | [`Members`] |
-//! | `GET sys/people/NAME`, `GET sys/machines/NAME` | | [`Member`] |
-//! | `POST sys/people` | [`NewPerson`] | [`MemberResult`] |
-//! | `POST sys/machines` | [`NewMachine`] | [`MemberResult`] |
-//! | `POST sys/people/NAME`, `POST sys/machines/NAME` | [`MemberChange`] | [`MemberResult`] |
-//! | `POST sys/people/NAME/invite` | `reset`, to replace a password; `fallback`, to add one to single sign-on | [`MemberResult`] |
-//! | `POST sys/people/NAME/sso` | `sso` and `mount`, as in [`NewPerson`] | [`MemberResult`] |
-//! | `POST sys/people/NAME/rename`, `POST sys/machines/NAME/rename` | `name` | [`MemberResult`] |
-//! | `DELETE sys/people/NAME`, `DELETE sys/machines/NAME` | | [`MemberResult`] |
-//! | `POST sys/machines/NAME/rotate` | [`MachineRotation`] | [`MemberResult`] |
-//! | `POST sys/machines/NAME/branch` | [`BranchChange`] | [`MemberResult`] |
-//! | `GET sys/invitation`, with the invitation as the token | | [`Invitee`] |
-//! | `POST sys/invitation`, likewise | [`Acceptance`] | [`Invitee`] |
-//! | `GET sys/access/entries`, with `who`, `path`, `limit` and `after` | | [`Entries`] |
-//! | `POST sys/access/allow`, `POST sys/access/remove` | [`EntryChange`] | [`EntryResult`] |
-//! | `POST sys/password` | [`PasswordChange`] | |
-//! | `POST sys/access/borrow` | [`BorrowRequest`] | [`crate::approvals::Request`] |
-//! | `POST sys/access/renew` | | [`Renewal`] |
-//!
-//! Times are RFC 3339, in UTC.
+//! People, machines and their access. Times are RFC 3339, in UTC.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -39,13 +16,14 @@ pub const FALLBACK_DAYS: i64 = 4;
 
 /// A person or a machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMember))]
 pub struct Member {
     /// The name that commands accept.
     pub name: String,
     /// In a list where another has the same name: one that means only this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// The id of the entity; `None` for a user who has none yet.
+    /// The id of the entity; null for a user who has none yet.
     pub id: Option<String>,
     /// The groups that it is in directly.
     pub groups: Vec<String>,
@@ -56,7 +34,7 @@ pub struct Member {
     pub auditor: bool,
     /// The paths of its auth methods, such as `userpass`.
     pub logins: Vec<String>,
-    /// `None` if it neither has nor needs one.
+    /// The state of its second factor; null if it neither has nor needs one.
     pub second_factor: Option<SecondFactor>,
     /// The types of those methods.
     #[serde(default)]
@@ -69,7 +47,7 @@ pub struct Member {
     /// Whether each of its logins must bind the token to a key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_binding: bool,
-    /// See [`NewMachine::passes_on`].
+    /// Whether it copies values for other programs, so that only a caller completes their rotations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub passes_on: bool,
     /// Whether it is disabled or blocked.
@@ -92,6 +70,7 @@ pub struct Member {
 
 /// The state of a fallback password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = FallbackPasswordState))]
 #[serde(rename_all = "snake_case")]
 pub enum Fallback {
     /// The person has chosen it.
@@ -112,6 +91,7 @@ impl Fallback {
 
 /// The part that an authenticator app plays in somebody's logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SecondFactorState))]
 #[serde(rename_all = "snake_case")]
 pub enum SecondFactor {
     /// Every login needs it.
@@ -135,6 +115,7 @@ impl SecondFactor {
 
 /// A page of people or machines, sorted by name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMembers))]
 pub struct Members {
     /// Those whom the caller may see.
     pub members: Vec<Member>,
@@ -142,11 +123,23 @@ pub struct Members {
     pub next: Option<String>,
 }
 
+/// The query of a list of people or machines, and of the report of their access.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MemberQuery {
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+}
+
 /// A request to add a person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NewPerson {
     /// A name that nobody has.
+    #[cfg_attr(test, schema(required = true))]
     pub name: String,
     /// Missing groups are created.
     pub groups: Vec<String>,
@@ -163,13 +156,16 @@ pub struct NewPerson {
 
 /// A request to add a machine. Without `github`, `gitlab` or `kubernetes` it gets an AppRole.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NewMachine {
     /// A name that nobody has.
+    #[cfg_attr(test, schema(required = true))]
     pub name: String,
     /// Missing groups are created.
     pub groups: Vec<String>,
     /// The URL at which the machine reaches this server. It is the audience of a CI job.
+    #[cfg_attr(test, schema(required = true))]
     pub address: String,
     /// A further audience that a CI job may have.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -177,7 +173,7 @@ pub struct NewMachine {
     /// The CA with which the caller verifies `address`, in PEM; empty for the system's. The server prefers its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// The end of an AppRole's secret id, as in [`EntryChange`]; none by default.
+    /// The end of an AppRole's secret id: the last day in UTC, a time, or a duration. By default it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
     /// `OWNER/REPOSITORY`.
@@ -206,11 +202,12 @@ pub struct NewMachine {
 
 /// A request to replace the secret ids of a machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct MachineRotation {
-    /// As in [`NewMachine`]. Without it, the result has no instructions.
+    /// The URL at which the machine reaches this server. Without it, the result has no instructions.
     pub address: Option<String>,
-    /// As in [`NewMachine`].
+    /// The CA with which the caller verifies `address`, in PEM.
     pub ca: Option<String>,
     /// The end of the new secret id; none by default.
     pub until: Option<String>,
@@ -220,6 +217,7 @@ pub struct MachineRotation {
 
 /// A request to trust another branch of a CI machine's repository.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BranchChange {
     /// It replaces the present one.
@@ -228,6 +226,7 @@ pub struct BranchChange {
 
 /// A change of a person or machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMemberChange))]
 #[serde(default, deny_unknown_fields)]
 pub struct MemberChange {
     /// The groups to join. Missing ones are created.
@@ -239,17 +238,61 @@ pub struct MemberChange {
     /// Gives or takes the auditors' policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auditor: Option<bool>,
-    /// Only for a machine: see [`NewMachine::passes_on`].
+    /// Only for a machine: whether it copies values for other programs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes_on: Option<bool>,
 }
 
+/// A request for a new invitation.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct InvitationRequest {
+    /// Ends the person's password and sessions. The second factor stays.
+    pub reset: bool,
+    /// Adds a password to the person's single sign-on, for an outage of the provider.
+    pub fallback: bool,
+}
+
+/// A request to replace a person's password with a login at an identity provider or directory.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SignOnChange {
+    /// The person's name there.
+    pub sso: String,
+    /// The path of the auth method, if there are several.
+    pub mount: Option<String>,
+}
+
+/// A request to rename a person or machine.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NameChange {
+    /// A name that nobody has.
+    pub name: String,
+}
+
+/// The query of the removal of a person or machine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMemberRemoval))]
+#[serde(default, deny_unknown_fields)]
+pub struct MemberRemoval {
+    /// Removes the member although an orphan token that it made goes on working.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
 /// A person or machine after a change.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMemberResult))]
 pub struct MemberResult {
     /// The new state.
     pub member: Member,
-    /// The token of a new invitation: see [`invitation_link`].
+    /// The token of a new invitation, whose link is `ADDRESS/ui/invitation#TOKEN`.
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
     pub invitation: Option<Hidden>,
     /// The lines with which a new member logs in. They hold no secret.
     pub instructions: Option<String>,
@@ -259,6 +302,7 @@ pub struct MemberResult {
     /// The role id of a new AppRole.
     pub role_id: Option<String>,
     /// Its secret id.
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
     pub secret_id: Option<Hidden>,
     /// Side effects and warnings, to show to the caller.
     pub notes: Vec<String>,
@@ -266,6 +310,7 @@ pub struct MemberResult {
 
 /// The account that an invitation is for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Invitee {
     /// The user's name.
     pub name: String,
@@ -278,19 +323,24 @@ pub struct Invitee {
 
 /// A request to accept an invitation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InvitationAcceptance))]
 #[serde(deny_unknown_fields)]
 pub struct Acceptance {
     /// The chosen password.
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
     pub password: Hidden,
 }
 
 /// A request to change one's own password.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PasswordChange {
     /// The present password.
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
     pub current_password: Hidden,
     /// The new one.
+    #[cfg_attr(test, schema(value_type = String, format = Password))]
     pub password: Hidden,
 }
 
@@ -307,7 +357,7 @@ pub fn check_password(password: &str) -> Result<(), String> {
 
 /// The access that an entry gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(Default))]
+#[cfg_attr(test, derive(Default, utoipa::ToSchema), schema(as = AccessLevel))]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
     /// Read values.
@@ -323,8 +373,9 @@ pub enum Level {
     Names,
 }
 
-/// A request to add or remove an entry.
+/// A request to add an entry, or to change its end or purposes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessEntryChange))]
 #[serde(deny_unknown_fields)]
 pub struct EntryChange {
     /// A person, machine or group.
@@ -340,19 +391,56 @@ pub struct EntryChange {
     pub purpose: Option<String>,
     /// The reason, for approvers.
     pub reason: Option<String>,
-    /// For a removal: the [`Entry::document`] of the only entry to remove. Without it, borrowed ones go too.
-    #[serde(skip_serializing_if = "Option::is_none")]
+}
+
+/// A request to remove an entry.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessEntryRemoval))]
+#[serde(deny_unknown_fields)]
+pub struct EntryRemoval {
+    /// A person, machine or group.
+    pub who: String,
+    /// The access.
+    pub level: Level,
+    /// The entry's path.
+    pub path: String,
+    /// Refused unless it is null: to change the end, allow the entry again.
+    pub until: Option<String>,
+    /// Refused: to change the purposes, allow the entry again.
+    pub purpose: Option<String>,
+    /// The reason, for approvers.
+    pub reason: Option<String>,
+    /// The `document` of the only entry to remove. Without it, borrowed ones go too.
     pub document: Option<String>,
+}
+
+/// The query of the list of entries.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct EntryQuery {
+    /// Only the entries that name this person, machine or group.
+    pub who: Option<String>,
+    /// Only the entries at, above or below this path.
+    pub path: Option<String>,
+    /// The most entries on a page; by default all.
+    #[cfg_attr(test, schema(minimum = 1))]
+    pub limit: Option<usize>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
 }
 
 /// A person's request for an entry of their own, which is written when another person approves it.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BorrowRequest {
     /// The access.
     pub level: Level,
-    /// As in [`EntryChange`].
+    /// A secret, a folder with its slash, or `MOUNT/ROLE`.
     pub path: String,
     /// The last day in UTC, a time, or a duration from the last approval.
     pub until: String,
@@ -364,14 +452,15 @@ pub struct BorrowRequest {
 
 /// A rule that gives one person, machine or group access to one path.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessEntry))]
 pub struct Entry {
     /// The name of the person, machine or group.
     pub who: String,
-    /// The principal of the rule. As [`EntryChange::who`] of a removal, it is never ambiguous.
+    /// The principal of the rule. As the `who` of a removal, it is never ambiguous.
     pub principal: String,
     /// The access.
     pub level: Level,
-    /// As in [`EntryChange`].
+    /// A secret, a folder with its slash, or `MOUNT/ROLE`.
     pub path: String,
     /// The moment at which it ends.
     pub until: Option<String>,
@@ -398,6 +487,7 @@ pub fn for_purposes(purposes: &[String]) -> String {
 
 /// Entries, sorted by name and path.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessEntries))]
 pub struct Entries {
     /// The entries.
     pub entries: Vec<Entry>,
@@ -408,8 +498,9 @@ pub struct Entries {
     pub next: Option<String>,
 }
 
-/// The result of an [`EntryChange`].
+/// The result of adding or removing an entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessEntryResult))]
 pub struct EntryResult {
     /// The entry that was added or removed.
     pub entry: Entry,
@@ -421,6 +512,7 @@ pub struct EntryResult {
 
 /// The result of giving stored entries and the administrators' policy the rights that new ones have.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AccessRenewal))]
 pub struct Renewal {
     /// Whether the administrators' policy was renewed.
     pub policy: bool,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use serde::de::value::{MapAccessDeserializer, SeqDeserializer, StringDeserializer};
+use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer, StringDeserializer};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -56,6 +56,12 @@ impl<'de> Reader<'de> {
         const WHAT: &str = "a string";
         let Some(coercion) = self.coercion else { return self.read(WHAT) };
         (coercion.text)(self.text).ok_or_else(|| ParseError::expected(WHAT))
+    }
+
+    fn verbatim(self) -> Result<String, ParseError> {
+        const WHAT: &str = "a string";
+        let Some(coercion) = self.coercion else { return self.read(WHAT) };
+        (coercion.verbatim)(self.text).ok_or_else(|| ParseError::expected(WHAT))
     }
 
     /// The items of a coerced list; `None` for a list of anything but strings, which is read as it is.
@@ -116,7 +122,8 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     scalars!(visit_u64, unsigned, deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
     scalars!(visit_i64, signed, deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
     scalars!(visit_f64, number, deserialize_f32 deserialize_f64);
-    scalars!(visit_string, string, deserialize_str deserialize_string);
+    scalars!(visit_string, string, deserialize_string);
+    scalars!(visit_string, verbatim, deserialize_str);
     serde::forward_to_deserialize_any!(char bytes byte_buf unit unit_struct tuple tuple_struct identifier);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
@@ -151,7 +158,12 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
-        visitor.visit_map(self.members(&[])?)
+        // The values of an object need not be strings, so each is coerced to the type that the map wants.
+        let object = Self { coercion_of_members: self.coercion.or(self.coercion_of_members), ..self };
+        match self.coercion.filter(|_| !self.text.starts_with('{')).and_then(|coercion| (coercion.pairs)(self.text)) {
+            Some(pairs) => visitor.visit_map(MapDeserializer::new(pairs.into_iter())),
+            None => visitor.visit_map(object.members(&[])?),
+        }
     }
 
     fn deserialize_struct<V: Visitor<'de>>(

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use keyward_api::Coercion;
+use keyward_model::Timestamp;
 use serde_json::{Map, Value};
 
 use super::{Input, Params, Source, coerce};
@@ -12,9 +13,16 @@ use crate::json::Raw;
 pub const COERCION: Coercion = Coercion {
     boolean: |json| coerce::bool(input(json)).ok(),
     integer: |json| coerce::int(input(json)).ok(),
-    text: |json| coerce::string(input(json)).ok().map(Cow::into_owned),
+    text: |json| coerce::string(input(json)).ok().map(|text| coerce::unmarked(text).into_owned()),
+    verbatim: |json| coerce::string(input(json)).ok().map(Cow::into_owned),
     texts: |json| coerce::strings(input(json), coerce::ITEMS_MAX).ok(),
+    pairs: |json| coerce::pairs(input(json)).ok(),
 };
+
+/// Parses a time as Vault's parameters do: RFC 3339 or Unix seconds.
+pub fn parse_time(text: &str) -> Option<Timestamp> {
+    coerce::time(Input::Query(&[text.to_owned()])).ok().flatten()
+}
 
 fn input(json: &str) -> Input<'_> {
     Input::Json(Raw::trusted(json))

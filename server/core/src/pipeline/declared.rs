@@ -137,7 +137,7 @@ static VAULTS_COERCION: Coercion = keyward_wire::fields::COERCION;
 
 fn refusal(route: &Declaration, error: ParseError) -> Refusal {
     match error.known_fields() {
-        Some(known) if route.is_loose => Refusal::malformed(unknown_parameter(known)),
+        Some(known) if route.is_among_vaults => Refusal::malformed(unknown_parameter(known)),
         _ => error.into(),
     }
 }

@@ -207,6 +207,8 @@ pub(crate) static QUERY_COERCION: Coercion = Coercion {
     integer: |json| Raw::trusted(json).string()?.parse().ok(),
     text: |json| Raw::trusted(json).string().map(Cow::into_owned),
     texts: |json| Some(Raw::trusted(json).string()?.split(',').map(str::to_owned).collect()),
+    verbatim: |json| Raw::trusted(json).string().map(Cow::into_owned),
+    pairs: |_| None,
 };
 
 /// The size of a page, which is [`PAGE_MAX`] unless the request gives one.
