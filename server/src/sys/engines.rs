@@ -7,9 +7,11 @@
 mod permits;
 
 use keyward_api::engines::{Engines, Login, UncoveredMount, UnmatchedPermit};
+use keyward_api::routes::engines::GET_ENGINES;
 use keyward_cedar::ResolvedResource;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, SYS_READ};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
@@ -19,15 +21,13 @@ use keyward_core::tables::mounts::MountTable;
 use keyward_core::tables::resources::Resources;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// Every token may read the declarations, which depend only on the release.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.engines",
-    pattern: "engines",
     guard: Guard::Authenticated,
     handler: Handler::Async(|context, _| Box::pin(read(context))),
-    ..SYS_READ
+    ..SYS_READ.serving(&GET_ENGINES)
 }];
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -73,7 +73,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     }
 
-    Ok(ApiResponse::data(&json!(engines)))
+    respond(&GET_ENGINES, &engines)
 }
 
 fn declarations(registry: &Registry) -> Engines {

@@ -7,11 +7,14 @@ mod batch;
 
 use std::sync::Arc;
 
-use keyward_api::import::{BeginRequest, Names, NamesRequest, SourceStatus};
+use keyward_api::import::{Names, SourceStatus};
+use keyward_api::route::Route;
+use keyward_api::routes::engines::{BEGIN_IMPORT, GET_IMPORT, IMPORT_ITEMS, LIST_IMPORTED_NAMES};
 use keyward_approvals::Settings;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::pipeline::import;
 use keyward_core::pipeline::import::{parse_id, unknown_format};
@@ -19,41 +22,31 @@ use keyward_core::tables::ledger;
 use keyward_core::tables::ledger::{Ledger, SourceProperty};
 use keyward_core::tables::mounts::{Closed, Mount};
 use keyward_model::Id;
-use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 
 /// Import endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.import.read", pattern: "import/*", handler: Handler::Sync(read), ..READ },
+    Endpoint { name: "sys.import.read", handler: Handler::Sync(read), ..READ.serving(&GET_IMPORT) },
     Endpoint {
         name: "sys.import",
-        pattern: "import/*",
-        fields: &[Field::map("source"), Field::text("token_key")],
         effect: Effect::Neutral,
         handler: Handler::Async(|context, source| Box::pin(begin(context, source))),
-        ..WRITE
+        ..WRITE.serving(&BEGIN_IMPORT)
     },
     Endpoint {
         name: "sys.import.names",
-        pattern: "import/*/names",
-        fields: &[Field::text("mount"), Field::text("after")],
         verb: "list",
-        verbs: &[Operation::Update],
         handler: Handler::Sync(names),
-        ..READ
+        ..READ.serving(&LIST_IMPORTED_NAMES)
     },
     Endpoint {
         name: "sys.import.items",
-        pattern: "import/*/items",
-        fields: &[Field::text("mount"), Field::map("planned"), Field::bool("dry_run"), Field::objects("items")],
         effect: Effect::WidensAndDestroys(Safeguard::Approval),
         verb: "import",
         handler: Handler::Async(|context, source| Box::pin(batch::run(context, source))),
-        ..WRITE
+        ..WRITE.serving(&IMPORT_ITEMS)
     },
 ];
 
@@ -66,12 +59,12 @@ fn read(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let source = ledger::source(context.worker, parse_id(source)?)?;
     let tables = context.worker.tables()?;
     let mounts = tables.mounts.iter().filter(|mount| !mount.is_fixed()).map(|mount| mount.path.clone()).collect();
-    Ok(ApiResponse::data(&json!(SourceStatus { source, mounts, policies: tables.policies.keys().cloned().collect() })))
+    respond(&GET_IMPORT, &SourceStatus { source, mounts, policies: tables.policies.keys().cloned().collect() })
 }
 
 async fn begin(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let source: Id = parse_id(source)?;
-    let begin: BeginRequest = body(context)?;
+    let begin = body(context, &BEGIN_IMPORT)?;
     let settings = import::state_of(&begin.source)?;
     let decide = |draft: &mut Draft<'_>| {
         check_approvals_off(draft)?;
@@ -95,7 +88,7 @@ fn check_approvals_off(draft: &mut Draft<'_>) -> Result<(), Refusal> {
 
 fn names(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let source: Id = parse_id(source)?;
-    let query: NamesRequest = body(context)?;
+    let query = body(context, &LIST_IMPORTED_NAMES)?;
     let after = query.after.map(hex::decode).transpose().map_err(|_| unknown_format())?;
     let page = |mount| Ledger { source, mount }.names(context.worker, after.as_deref());
     let names = match query.mount.map(|uuid| mount(context, source, &uuid)).transpose()? {
@@ -103,7 +96,7 @@ fn names(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
         Some(Some(mount)) => Names { mount: Some((mount.path.clone(), mount.kind.to_string())), ..page(mount.id)? },
         Some(None) => Names::default(),
     };
-    Ok(ApiResponse::data(&json!(names)))
+    respond(&LIST_IMPORTED_NAMES, &names)
 }
 
 /// Returns the local mount imported from the source mount with this UUID, if it still exists.
@@ -114,7 +107,8 @@ fn mount(context: &Context<'_>, source: Id, uuid: &str) -> Result<Option<Arc<Mou
     Ok(found.filter(|mount| mount.closed != Some(Closed::Removing)).cloned())
 }
 
-fn body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
+/// Only Keyward's command line sends these bodies, so an error means that its release differs.
+fn body<In: DeserializeOwned, Out>(context: &Context<'_>, _: &Route<In, Out, 1>) -> Result<In, Refusal> {
     serde_json::from_str(context.params.body().ok_or_else(unknown_format)?.raw().text()).map_err(|_| unknown_format())
 }
 

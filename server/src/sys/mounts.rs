@@ -28,6 +28,7 @@ mod store;
 
 mod preflight;
 
+use keyward_api::routes::engines::{CHANGE_STORE, GET_MIGRATION, GET_STORE, START_MIGRATION_STEP};
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -117,34 +118,27 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.mounts.migration.read",
-        pattern: "mounts/**/migration",
-        fields: &[],
         handler: Handler::Sync(migration::read),
-        ..READ
+        ..READ.serving(&GET_MIGRATION)
     },
     Endpoint {
         name: "sys.mounts.migration",
-        pattern: "mounts/**/migration",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "migrate",
-        fields: &[Field::text("step"), Field::bool("force"), Field::group(FIELDS)],
         handler: Handler::Async(|context, path| Box::pin(migration::write(context, path))),
-        ..WRITE
+        ..WRITE.serving(&START_MIGRATION_STEP)
     },
     Endpoint {
         name: "sys.mounts.store.read",
-        pattern: "mounts/**/store",
-        fields: &[],
         handler: Handler::Async(|context, path| Box::pin(store::read(context, path))),
-        ..READ
+        ..READ.serving(&GET_STORE)
     },
     Endpoint {
         name: "sys.mounts.store",
-        pattern: "mounts/**/store",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "set_store",
         handler: Handler::Async(|context, path| Box::pin(store::write(context, path))),
-        ..WRITE
+        ..WRITE.serving(&CHANGE_STORE)
     },
     Endpoint {
         name: "sys.mounts.read",
@@ -252,6 +246,12 @@ const PREFLIGHT: Endpoint = Endpoint {
     skips_token_use: Some(|_, _, _| true),
     ..READ
 };
+
+/// Serves Vault's route for a mount whose path ends like one of Keyward's routes, such as `legacy/store`.
+async fn change_namesake(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    context.params.admit(FIELDS).map_err(Refusal::malformed)?;
+    change(context, false, path).await
+}
 
 async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Refusal> {
     if path.trim_matches('/').is_empty() {

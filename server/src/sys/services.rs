@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use keyward_api::engines::Services;
+use keyward_api::routes::engines::PROBE_SERVICES;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Engine, Handler, SYS_READ};
 use keyward_core::pipeline::probe::Probe;
 use keyward_core::runtime::pause;
 use keyward_core::tables::mounts::Mount;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 /// The time for all probes together, which is within the timeout of `doctor`.
@@ -26,9 +27,8 @@ const CONCURRENT_PROBES: usize = 64;
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.services",
     is_essential: true,
-    pattern: "services",
     handler: Handler::Async(|context, _| Box::pin(read(context))),
-    ..SYS_READ
+    ..SYS_READ.serving(&PROBE_SERVICES)
 }];
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -58,7 +58,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     services.working.sort_unstable();
-    Ok(ApiResponse::data(&json!(services)))
+    respond(&PROBE_SERVICES, &services)
 }
 
 fn probes<'a>(context: &'a Context<'a>, mount: &'a Arc<Mount>) -> Result<Vec<Probe<'a>>, Refusal> {
@@ -68,6 +68,6 @@ fn probes<'a>(context: &'a Context<'a>, mount: &'a Arc<Mount>) -> Result<Vec<Pro
     };
     Ok(vec![Probe::new(mount, "", async move {
         let shown = (store.describe)(context, mount).await.map_err(|refusal| refusal.to_string())?;
-        shown["state"]["error"].as_str().map_or(Ok(()), |cause| Err(cause.to_owned()))
+        shown.state.error.map_or(Ok(()), Err)
     })])
 }

@@ -11,6 +11,7 @@ use http::{Method, Uri};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use keyward_api::relay;
+use keyward_api::routes::execute::EXECUTE_STREAM;
 use keyward_node::limits::{BodyReservation, RequestLimiter};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -45,7 +46,7 @@ pub fn is_upload(method: &Method, uri: &Uri) -> bool {
 
 /// Whether a request is for the relay. Its body is a head, which is read at once, and an upload.
 pub fn is_relayed(method: &Method, uri: &Uri) -> bool {
-    *method == Method::POST && uri.path().strip_prefix("/v1/") == Some(relay::STREAM_PATH)
+    *method == Method::POST && uri.path().strip_prefix("/v1/") == Some(EXECUTE_STREAM.declaration.path)
 }
 
 impl Upload {

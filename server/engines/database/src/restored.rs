@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use keyward_api::backup::{PasswordCheck, PasswordFault};
+use keyward_api::routes::engines::CHECK_DATABASE_PASSWORDS;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, RunsOn};
 use keyward_core::rows::folder;
 use keyward_core::runtime::pause::{self, Restored};
@@ -32,10 +34,9 @@ const CONCURRENT_LOGINS: usize = 16;
 /// The endpoint, below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.database-passwords",
-    pattern: "database-passwords",
     runs_on: RunsOn::Leader,
     handler: Handler::Async(|context, _| Box::pin(read(context))),
-    ..crate::endpoints::reads("database passwords")
+    ..crate::endpoints::reads("database passwords").serving(&CHECK_DATABASE_PASSWORDS)
 }];
 
 /// The paths and tenants whose passwords have worked on this node, so that monitoring does not log in again and again.
@@ -58,7 +59,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let may_lack_writes =
         Restored::load(worker.reader())?.is_some() || keyward_peers::rows::has_predecessor(worker.reader())?;
     if !may_lack_writes || pause::is_paused(worker)? {
-        return Ok(ApiResponse::data(&serde_json::json!(PasswordCheck::default())));
+        return respond(&CHECK_DATABASE_PASSWORDS, &PasswordCheck::default());
     }
 
     let mut result = check(worker, until).await?;
@@ -86,7 +87,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     }
 
-    Ok(ApiResponse::data(&serde_json::json!(result)))
+    respond(&CHECK_DATABASE_PASSWORDS, &result)
 }
 
 async fn check(worker: &Worker, until: Instant) -> Result<PasswordCheck, Refusal> {

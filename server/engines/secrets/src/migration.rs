@@ -18,19 +18,21 @@ mod workflow;
 
 use std::sync::Arc;
 
+use keyward_api::migration::{MigrationRequest, MigrationResult, MigrationStatus, MigrationStep};
+use keyward_api::routes::engines::{GET_MIGRATION, START_MIGRATION_STEP};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::provider::external;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{self, Closed, Mount, current_at, put};
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use row::{Migration, State};
-use serde_json::{Value, json};
 use source::Source;
 
 pub use self::workflow::WORKFLOW;
@@ -49,18 +51,28 @@ pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal
     // A switch may have been applied since the request was routed, so the mount is read again, after its migration.
     let row = context.worker.app.barrier.read(context.reader(), Table::Mounts, &mounts::key_of(mount.id))?;
     let mount = mounts::decode(row.ok_or_else(Refusal::mount_closed)?.body.expose())?;
-    Ok(ApiResponse::data(&status(&mount, &migration)))
+    respond(&GET_MIGRATION, &status(&mount, &migration))
 }
 
-fn status(mount: &Mount, migration: &Migration) -> Value {
-    let mut rendered = migration.to_json();
-    rendered["mount"] = json!(mount.path);
-    rendered["here"] = json!(is_served_locally(mount));
-
+fn status(mount: &Mount, migration: &Migration) -> MigrationStatus {
+    let seen = &migration.seen;
     // Until the switch, the store's settings apply, and not those of the mount's row.
     let config = if migration.before.is_some() { mount.kv } else { None };
-    rendered["settings"] = json!(config.map(settings::to_json));
-    rendered
+    MigrationStatus {
+        mount: mount.path.clone(),
+        here: is_served_locally(mount),
+        state: migration.state,
+        began: (migration.began != Timestamp::default()).then(|| migration.began.rfc3339()),
+        trouble: migration.trouble.clone(),
+        secrets: seen.secrets,
+        versions: seen.versions,
+        copied: seen.copied,
+        bytes: seen.bytes,
+        removed: seen.removed,
+        notes: migration.notes.clone(),
+        notes_in_all: migration.noted,
+        settings: config.map(settings::describe),
+    }
 }
 
 /// Starts a step. The leader continues it in the background, whether or not a client waits.
@@ -68,31 +80,24 @@ fn status(mount: &Mount, migration: &Migration) -> Value {
 /// # Errors
 /// The step is unknown or not allowed in the current state.
 pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiResponse, Refusal> {
-    let step = context.params.string("step")?.unwrap_or_default();
-    if step == "plan" {
-        check_store(mount)?;
-        let plan = in_background(plan::make(&Source::of(context.worker, mount, &mount.kind)?)).await?;
-        return Ok(ApiResponse::data(&plan));
-    }
-
-    let target = match &*step {
-        "copy" => State::Copying,
-        "verify" => State::Verifying,
-        "switch" => State::Switching,
-        "back" => State::Returning,
-        "cancel" => State::Cancelling,
-        "finish" => State::Finishing,
-        _ => {
-            return Err(Refusal::malformed(
-                "`step` must be one of plan, copy, verify, switch, back, cancel and finish",
-            ));
+    let MigrationRequest { step, force } = context.input(&START_MIGRATION_STEP)?;
+    let target = match step {
+        MigrationStep::Plan => {
+            check_store(mount)?;
+            let plan = in_background(plan::make(&Source::of(context.worker, mount, &mount.kind)?)).await?;
+            return respond(&START_MIGRATION_STEP, &MigrationResult::Plan(plan));
         }
+        MigrationStep::Copy => State::Copying,
+        MigrationStep::Verify => State::Verifying,
+        MigrationStep::Switch => State::Switching,
+        MigrationStep::Back => State::Returning,
+        MigrationStep::Cancel => State::Cancelling,
+        MigrationStep::Finish => State::Finishing,
     };
     if matches!(target, State::Copying | State::Verifying | State::Switching) {
         check_store(mount)?;
     }
 
-    let force = context.params.bool("force")? == Some(true);
     let config = match target {
         State::Verifying | State::Switching => {
             match settings::read(&Source::of(context.worker, mount, &mount.kind)?).await {
@@ -144,13 +149,10 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
             migration.put(draft, mount.id)?;
         }
 
-        let mut rendered = status(&mount, &migration);
-        if let Some(config) = config {
-            rendered["settings"] = settings::to_json(config);
-        }
-        Ok(rendered)
+        let status = status(&mount, &migration);
+        Ok(MigrationStatus { settings: config.map(settings::describe).or(status.settings), ..status })
     };
-    context.write_with_response(decide, |rendered| Ok(ApiResponse::data(&rendered))).await
+    context.write_with_response(decide, |status| respond(&START_MIGRATION_STEP, &MigrationResult::Status(status))).await
 }
 
 /// Checks that a mount's secrets are in an external store that supports migration.

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::engines::RevokedSshCertificate;
+use keyward_api::routes::engines::{GET_SSH_REVOCATIONS, REVOKE_SSH_CERTIFICATE};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler};
 use keyward_core::pipeline::revocations::{Comparison, Found, Revocation, RevocationKind};
 use keyward_core::rows::decode;
@@ -25,22 +28,21 @@ use crate::records::{self, RECORDS, Record};
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.ssh.krl",
-        pattern: "ssh/krl/**",
         serves_every_tenant: true,
         handler: Handler::Sync(read),
-        ..Endpoint::PUBLISHED
+        // A host may add a parameter to get past a cache.
+        fields: Field::OPEN,
+        ..Endpoint::PUBLISHED.serving(&GET_SSH_REVOCATIONS)
     },
     Endpoint {
         name: "sys.ssh.revoke",
         is_essential: true,
-        pattern: "ssh/revoke/**",
         serves_every_tenant: true,
         verb: "revoke",
         audit: AuditSpec { engine: KIND, ..AuditSpec::config("SSH certificate") },
         effect: Effect::Neutral,
-        fields: &[Field::text("serial_number")],
         handler: Handler::Async(|context, path| Box::pin(revoke(context, path))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&REVOKE_SSH_CERTIFICATE)
     },
 ];
 
@@ -74,7 +76,7 @@ fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
 
 async fn revoke(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let mount = find_mount(context, path)?;
-    let given = context.params.text("serial_number")?.to_ascii_lowercase();
+    let given = context.input(&REVOKE_SSH_CERTIFICATE)?.serial_number.to_ascii_lowercase();
     if !(1..=SERIAL_CHARS_MAX).contains(&given.len()) || !given.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(Refusal::malformed("give serial_number in hexadecimal or decimal"));
     }
@@ -96,7 +98,8 @@ async fn revoke(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
     };
     context.write(decide).await?;
 
-    let mut response = ApiResponse::data(&json!({ "serial_number": serial, "state": "revoked" }));
+    let revoked = RevokedSshCertificate { serial_number: serial, state: "revoked".into() };
+    let mut response = respond(&REVOKE_SSH_CERTIFICATE, &revoked)?;
     response.warn(format!("the certificate works on each machine until that fetches sys/ssh/krl/{path}"));
     Ok(response)
 }

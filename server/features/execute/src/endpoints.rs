@@ -1,13 +1,15 @@
 //! `POST /v1/execute` and `/v1/execute/batch`.
 
 use futures_util::future::join_all;
-use keyward_api::execute::{self as api, Batch, DryRun, Execute, STEPS_MAX, StepAnswer};
+use keyward_api::execute::{self as api, CallQuery, DryRun, Execute, STEPS_MAX, StepAnswer};
+use keyward_api::route::{Route, WithQuery};
+use keyward_api::routes::execute::{EXECUTE, EXECUTE_BATCH};
 use keyward_cedar::Action;
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsUse;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, ScopeRule};
-use keyward_core::request::input::invalid;
+use keyward_core::request::input::{self, invalid};
 use keyward_model::SecretUri;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_wire::fields::Params;
@@ -38,17 +40,15 @@ pub(crate) const CALLS_OUT: Endpoint = Endpoint {
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "execute",
-        pattern: "",
         effect: Effect::Neutral,
         handler: Handler::Async(|context, _| Box::pin(execute(context))),
-        ..CALLS_OUT
+        ..CALLS_OUT.serving(&EXECUTE)
     },
     Endpoint {
         name: "execute.batch",
-        pattern: "batch",
         effect: Effect::Neutral,
         handler: Handler::Async(|context, _| Box::pin(batch(context))),
-        ..CALLS_OUT
+        ..CALLS_OUT.serving(&EXECUTE_BATCH)
     },
 ];
 
@@ -62,7 +62,7 @@ fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
 
 async fn execute(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let began = Instant::now();
-    let (execute, is_dry) = read::<Execute>(context)?;
+    let (execute, is_dry) = read(context, &EXECUTE)?;
     let purpose = execute.purpose.as_deref();
     let calls = [parse(context, &execute, purpose)?];
     let plan = Plan::new(context, purpose, vec![calls[0].slots()?])?;
@@ -86,7 +86,7 @@ async fn execute(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let began = Instant::now();
-    let (batch, is_dry) = read::<Batch>(context)?;
+    let (batch, is_dry) = read(context, &EXECUTE_BATCH)?;
     if !(1..=STEPS_MAX).contains(&batch.steps.len()) {
         return Err(invalid(BAD_STEPS));
     }
@@ -236,18 +236,21 @@ async fn dry_run(
     Ok(respond(to_json(&DryRun { would_permit: errors.is_empty(), errors })?))
 }
 
-/// Parses the body, and returns whether the query asks for a dry run.
-pub(crate) fn read<T: DeserializeOwned>(context: &Context<'_>) -> Result<(T, bool), Refusal> {
+/// Parses the body of a route, and returns whether the query asks for a dry run.
+fn read<T: DeserializeOwned, Out>(
+    context: &Context<'_>,
+    _: &Route<WithQuery<CallQuery, T>, Out>,
+) -> Result<(T, bool), Refusal> {
+    let CallQuery { dry_run } = input::query(&context.request.query)?;
+    Ok((read_body(context)?, dry_run == Some(true)))
+}
+
+/// Parses a call. `Context::input` would hide the name of an unknown member, which callers need in a nested request.
+pub(crate) fn read_body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
     if context.request.presents_grant {
         return Err(invalid(GRANT_HEADER));
     }
-    let is_dry = match context.request.query.as_str() {
-        "" | "dry_run=false" => false,
-        "dry_run=true" => true,
-        _ => return Err(Refusal::explained(Problem::UNKNOWN_FIELD, "the only parameter is `dry_run=true`")),
-    };
-    let body = serde_json::from_slice(&context.request.body).map_err(|error| malformed(&error.to_string()))?;
-    Ok((body, is_dry))
+    serde_json::from_slice(&context.request.body).map_err(|error| malformed(&error.to_string()))
 }
 
 /// The error for a message of serde, without the value that it may quote.

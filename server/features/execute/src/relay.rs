@@ -18,6 +18,7 @@ use std::rc::Rc;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderName, HeaderValue};
 use keyward_api::relay::{MEDIA_TYPE, RequestHead};
+use keyward_api::routes::execute::{EXECUTE_STREAM, LIST_DESTINATIONS};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsUse;
 use keyward_core::pipeline::context::Context;
@@ -26,7 +27,6 @@ use keyward_core::pipeline::uses::UseWatch;
 use keyward_core::runtime::cancellation::Cancellation;
 use keyward_egress::{HttpRequest, Placeholder};
 use keyward_model::event::EventKind;
-use keyward_policy::Operation;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde::de::DeserializeOwned;
 
@@ -34,28 +34,25 @@ use self::call::Call;
 use self::channel::Channel;
 use self::slots::Slots;
 use self::upload::Reader;
-use crate::endpoints::{CALLS_OUT, read};
+use crate::endpoints::{CALLS_OUT, read_body};
 use crate::steps::{Plan, Running, template_error};
 
 /// The endpoints of the relay, below `execute/`.
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "execute.stream",
-        pattern: "stream",
         effect: Effect::Neutral,
         handler: Handler::Async(|context, _| Box::pin(open(context))),
-        ..CALLS_OUT
+        ..CALLS_OUT.serving(&EXECUTE_STREAM)
     },
     Endpoint {
         name: "execute.destinations",
-        pattern: "destinations",
         scopes: ScopeRule::AnyOf(&[SecretsUse]),
-        verbs: &[Operation::Update],
         guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::SysRead, "use", ""),
         first_secret: CALLS_OUT.first_secret,
         handler: Handler::Async(|context, _| Box::pin(destinations::list(context))),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_DESTINATIONS)
     },
 ];
 
@@ -104,7 +101,7 @@ fn read_request<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal
     if !context.request.query.is_empty() {
         return Err(Refusal::explained(Problem::UNKNOWN_FIELD, "this endpoint has no parameters"));
     }
-    read(context).map(|(request, _)| request)
+    read_body(context)
 }
 
 fn parse_request(head: &mut RequestHead) -> Result<HttpRequest, Refusal> {

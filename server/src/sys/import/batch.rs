@@ -8,11 +8,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_api::import::{Batch, ITEMS_MAX, ItemResult, Outcome};
+use keyward_api::import::{BatchResult, ITEMS_MAX, ItemResult, Outcome};
+use keyward_api::routes::engines::IMPORT_ITEMS;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::import::{Change, ImportInput, ImportTarget, Importer, Prepared, parse_id, unknown_format};
 use keyward_core::runtime::pause::Pause;
@@ -65,7 +67,7 @@ struct ParsedItem<'a> {
 
 pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let source: Id = parse_id(source)?;
-    let batch: Batch<Box<RawValue>> = super::body(context)?;
+    let batch = super::body(context, &IMPORT_ITEMS)?;
     if batch.items.len() > ITEMS_MAX {
         return Err(Refusal::malformed(format!("a request may contain at most {ITEMS_MAX} items")));
     }
@@ -112,7 +114,7 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
         }
     }
 
-    Ok(ApiResponse::data(&json!({ "items": done })))
+    respond(&IMPORT_ITEMS, &BatchResult { items: done })
 }
 
 impl BatchImport<'_> {

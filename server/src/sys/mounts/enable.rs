@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_api::error::Code;
+use keyward_api::mounts::StoreChange;
+use keyward_api::routes::engines::CHANGE_STORE;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -45,7 +47,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
         // Such a store is reached with the node's files, credentials and network.
         Some(_) if !context.worker.app.tenant().is_default() => return Err(tenancy::cluster_only()),
         Some(external) => {
-            let store = context.params.map("store")?.unwrap_or_default();
+            let store = read_store(context)?;
             let settings = (external.validate)(context, None, &store).await?;
             mount.scheme = Some(settings.scheme.unwrap_or(external.scheme).into());
             Some(settings)
@@ -239,4 +241,13 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
             found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))
         }
     }
+}
+
+/// Reads the parameter `store`, which Keyward adds to Vault's route.
+fn read_store(context: &Context<'_>) -> Result<StoreChange, Refusal> {
+    let text = context.params.map("store")?.filter(|text| text != "null");
+    keyward_api::parse_text(text.as_deref().unwrap_or("{}"), CHANGE_STORE.declaration.null).map_err(|error| {
+        let known = error.known_fields().map(|names| format!("; it has `{}`", names.join("`, `")));
+        Refusal::malformed(format!("in `store`: {error}{}", known.unwrap_or_default()))
+    })
 }

@@ -19,7 +19,7 @@ pub(super) fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Ref
 pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     match mount(context, path)? {
         Some(mount) => migration::write(context, &mount).await,
-        None => super::change(context, false, &format!("{path}/migration")).await,
+        None => super::change_namesake(context, &format!("{path}/migration")).await,
     }
 }
 

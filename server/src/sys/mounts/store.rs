@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use keyward_api::routes::engines::{CHANGE_STORE, GET_STORE};
 use keyward_approvals::changes;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::provider::ExternalStore;
 use keyward_core::tables::mounts::{Mount, current_at, put};
@@ -38,8 +40,7 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiRespons
     let Some((mount, external)) = mount(context, path)? else {
         return super::read(context, false, &format!("{path}/store"));
     };
-    let rendered = (external.describe)(context, &mount).await?;
-    Ok(ApiResponse::data(&rendered))
+    respond(&GET_STORE, &(external.describe)(context, &mount).await?)
 }
 
 /// Verifies and stores new credentials or a new address.
@@ -48,10 +49,10 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiRespons
 /// Fails if verification fails or the mount does not exist.
 pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let Some((mount, external)) = mount(context, path)? else {
-        return super::change(context, false, &format!("{path}/store")).await;
+        return super::change_namesake(context, &format!("{path}/store")).await;
     };
 
-    let store = context.body_text().unwrap_or_default();
+    let store = context.input(&CHANGE_STORE)?;
     let verified = (external.validate)(context, Some(&mount), &store).await?;
     let change = context.write_no_content(|draft| {
         let now = current_at(draft, &mount.path)?

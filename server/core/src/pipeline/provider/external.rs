@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use keyward_api::mounts::{StoreChange, StoreInfo};
 use keyward_crypto::Keyring;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
 use parking_lot::RwLock;
-use serde_json::Value;
 
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
@@ -36,12 +36,12 @@ pub struct ExternalStore {
     pub describe: Describe,
 }
 
-/// Validates `store`, the JSON object of that name in a request. Omitted settings keep their values from `mount`, if it
+/// Validates the settings of a request. Omitted settings keep their values from `mount`, if it
 /// already exists.
 pub type Validate =
-    for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a str) -> Reply<'a, ValidatedSettings>;
+    for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a StoreChange) -> Reply<'a, ValidatedSettings>;
 /// Describes the settings of a mount.
-pub type Describe = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, Value>;
+pub type Describe = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, StoreInfo>;
 
 /// Store settings that have been validated.
 #[derive(Debug)]

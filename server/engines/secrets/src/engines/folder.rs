@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use keyward_api::mounts::{StoreChange, StoreInfo, StoreState};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
@@ -20,9 +21,7 @@ use keyward_providers::Fault;
 use keyward_providers::file::Files;
 use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 use keyward_providers::yaml::Yaml;
-use keyward_wire::json::{Limits, Object};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::engines::external::kv2;
 
@@ -194,7 +193,7 @@ async fn validate_settings(
     kind: Kind,
     context: &Context<'_>,
     mount: Option<&Arc<Mount>>,
-    store: &str,
+    store: &StoreChange,
 ) -> Result<ValidatedSettings, Refusal> {
     let folder = kind.base_directory(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
         (Refusal::Store(_), Kind::Yaml) => Refusal::malformed(
@@ -207,13 +206,18 @@ async fn validate_settings(
     })?;
 
     let before = mount.map(|mount| decode(&external::settings(context.worker, mount)?)).transpose()?;
-    let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-    let writable = writable(kind, context.worker, given.as_ref())?;
+    let StoreChange { writable, .. } = *store;
+    if *store != (StoreChange { path: store.path.clone(), writable, ..StoreChange::default() }) {
+        return Err(Refusal::malformed("for files, `store` has only the members `path` and `writable`"));
+    }
+    if writable == Some(true) && (kind != Kind::Yaml || !context.worker.app.is_development()) {
+        return Err(Refusal::malformed("only a YAML file on a development server (--dev) can be writable"));
+    }
 
     // A request with only `writable` keeps the path.
-    let path = match (&before, writable) {
-        (Some(before), Some(_)) if given.as_ref().is_some_and(|given| given.len() == 1) => before.path.clone(),
-        _ => path(kind, folder, given.as_ref())?,
+    let path = match (&before, &store.path) {
+        (Some(before), None) if writable.is_some() => before.path.clone(),
+        (_, given) => path(kind, folder, given.as_deref().unwrap_or_default().trim())?,
     };
 
     let locations = [before.as_ref().map(|before| before.path.clone()).unwrap_or_default(), path.clone()];
@@ -243,34 +247,14 @@ async fn validate_settings(
     })
 }
 
-/// Returns the `writable` member of a request's settings; `None` if it is omitted, which keeps the present setting.
-fn writable(kind: Kind, worker: &Worker, given: Option<&Object<'_>>) -> Result<Option<bool>, Refusal> {
-    match given.and_then(|given| given.get("writable")).map(|raw| raw.text()) {
-        None => Ok(None),
-        Some("false") => Ok(Some(false)),
-        Some("true") if kind == Kind::Yaml && worker.app.is_development() => Ok(Some(true)),
-        Some("true") => Err(Refusal::malformed("only a YAML file on a development server (--dev) can be writable")),
-        Some(_) => Err(Refusal::malformed("`store.writable` must be true or false")),
-    }
-}
-
-/// Returns the `path` member of a request's settings, relative to the configured directory.
-fn path(kind: Kind, folder: &Path, given: Option<&Object<'_>>) -> Result<String, Refusal> {
-    let mut members = given.into_iter().flat_map(Object::members);
-    if let Some((name, _)) = members.find(|(name, _)| name != "path" && name != "writable") {
-        return Err(Refusal::malformed(format!("`store` has no member `{name}` for files; it has `path`")));
-    }
-
-    let path = match given.and_then(|given| given.get("path")) {
-        Some(raw) => raw.string().ok_or_else(|| Refusal::malformed("`store.path` must be a string"))?.trim().to_owned(),
-        None => String::new(),
-    };
+/// Returns the `path` of a request's settings, relative to the configured directory.
+fn path(kind: Kind, folder: &Path, path: &str) -> Result<String, Refusal> {
     if path.is_empty() && kind == Kind::Yaml {
         return Err(Refusal::malformed("`store.path` must name a YAML file, like `secrets.yaml`"));
     }
 
     // Accept absolute paths too, since users tend to paste them.
-    let below = PathBuf::from(&path);
+    let below = PathBuf::from(path);
     let below = below.strip_prefix(folder).unwrap_or(&below);
 
     // A root or `..` would let a mount serve other files of the node.
@@ -283,7 +267,7 @@ fn path(kind: Kind, folder: &Path, given: Option<&Object<'_>>) -> Result<String,
 }
 
 /// The settings of a mount, and whether its files can be read now.
-async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
+async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<StoreInfo, Refusal> {
     let worker = context.worker;
     let settings = decode(&external::settings(worker, mount)?)?;
     let found = match Store::open(kind, worker, &settings) {
@@ -293,12 +277,9 @@ async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<s
     };
 
     let state = match found {
-        Ok(()) => json!({ "ready": true }),
-        Err(fault) => json!({ "ready": false, "error": fault.to_string() }),
+        Ok(()) => StoreState { ready: true, ..StoreState::default() },
+        Err(fault) => StoreState::failing(fault.to_string()),
     };
-    let mut shown = json!({ "path": settings.path, "state": state });
-    if settings.is_writable(worker) {
-        shown["writable"] = json!(true);
-    }
-    Ok(shown)
+    let writable = settings.is_writable(worker).then_some(true);
+    Ok(StoreInfo { path: Some(settings.path), writable, state, ..StoreInfo::default() })
 }

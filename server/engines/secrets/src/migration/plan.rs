@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyward_api::migration::MigrationPlan;
 use keyward_core::error::Refusal;
-use serde_json::{Value, json};
 
 use super::secret::requires_metadata_cas;
 use super::settings;
@@ -41,7 +41,7 @@ struct Sample {
 ///
 /// # Errors
 /// The store returns an error.
-pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
+pub(super) async fn make(source: &Source<'_>) -> Result<MigrationPlan, Refusal> {
     let budget = source.worker.app.barrier.budget(COUNT_TIMEOUT);
     let mut walk = Traversal::new("", String::new());
     let mut secrets = 0;
@@ -90,18 +90,18 @@ pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
         lacking.push("read on `config`");
     }
 
-    Ok(json!({
-        "secrets": secrets,
-        "complete": complete,
-        "versions": extrapolate(sample.versions),
-        "bytes": extrapolate(sample.bytes),
-        "deleted_versions": extrapolate(sample.deleted),
-        "settings": config.map(settings::to_json),
-        "own_settings": extrapolate(sample.own_settings),
-        "sampled": sample.secrets,
-        "stay_behind": unsupported,
-        "lacking": lacking,
-    }))
+    Ok(MigrationPlan {
+        secrets,
+        complete,
+        sampled: sample.secrets,
+        versions: extrapolate(sample.versions),
+        bytes: extrapolate(sample.bytes),
+        deleted_versions: extrapolate(sample.deleted),
+        settings: config.map(settings::describe),
+        own_settings: extrapolate(sample.own_settings),
+        stay_behind: unsupported,
+        lacking: lacking.into_iter().map(str::to_owned).collect(),
+    })
 }
 
 async fn sample_secret(source: &Source<'_>, path: &str) -> Result<Sample, Refusal> {

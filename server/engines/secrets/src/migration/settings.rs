@@ -1,5 +1,6 @@
 //! The settings of a KV version 2 engine, which follow its secrets to local storage and back.
 
+use keyward_api::migration::EngineSettings;
 use keyward_core::error::Refusal;
 use keyward_kv::KvConfig;
 use keyward_providers::Fault;
@@ -45,21 +46,22 @@ pub(super) fn assumed_at_switch(local: KvConfig, remote: KvConfig) -> KvConfig {
 }
 
 /// The settings as `config` shows and takes them.
-pub(super) fn to_json(config: KvConfig) -> Value {
-    json!({
-        "cas_required": config.cas_required,
-        "delete_version_after": duration::format_seconds(config.delete_version_after),
-        "max_versions": config.max_versions,
-        "metadata_cas_required": config.metadata_cas_required,
-    })
+pub(super) fn describe(config: KvConfig) -> EngineSettings {
+    let members = [
+        ("cas_required", json!(config.cas_required)),
+        ("delete_version_after", json!(duration::format_seconds(config.delete_version_after))),
+        ("max_versions", json!(config.max_versions)),
+        ("metadata_cas_required", json!(config.metadata_cas_required)),
+    ];
+    members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The settings that changed locally since the switch and differ in the store. `None` if one changed on both sides.
 pub(super) fn local_changes(switched: KvConfig, local: KvConfig, remote: KvConfig) -> Option<Map<String, Value>> {
-    let switched = to_json(switched);
-    let remote = to_json(remote);
+    let switched = describe(switched);
+    let remote = describe(remote);
     let mut changes = Map::new();
-    for (name, value) in to_json(local).as_object()? {
+    for (name, value) in &describe(local) {
         if switched[name] == *value || remote[name] == *value {
             continue;
         }
@@ -118,7 +120,7 @@ mod tests {
             KvConfig { max_versions: 4, cas_required: true, delete_version_after: 10_800, ..KvConfig::default() };
         assert_eq!(parse(vault), Some(config));
         let never = KvConfig { metadata_cas_required: true, delete_version_after: -1, ..config };
-        assert_eq!(parse(&to_json(never).to_string()), Some(never));
+        assert_eq!(parse(&json!(describe(never)).to_string()), Some(never));
         assert_eq!(parse("{}"), None);
     }
 

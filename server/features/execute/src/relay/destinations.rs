@@ -2,10 +2,12 @@
 
 use keyward_api::egress::{Connector, Rule, Scheme};
 use keyward_api::relay::{Destination, Destinations, DestinationsRequest};
+use keyward_api::routes::execute::LIST_DESTINATIONS;
 use keyward_cedar::Action;
 use keyward_core::audit::references;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::uses;
 use keyward_core::request::access::AccessRequest;
 use keyward_egress::rule::DEFAULT_METHODS;
@@ -57,7 +59,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         return Err(Refusal::Denied);
     }
 
-    Ok(ApiResponse::bare(200, &serde_json::json!(Destinations { destinations })))
+    respond(&LIST_DESTINATIONS, &Destinations { destinations })
 }
 
 fn describe(rule: &Rule, fault: Option<&Refusal>) -> Destination {

@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_api::routes::execute::{
+    REMOVE_EGRESS_RULES, REMOVE_EGRESS_RULES_AT_PATH, SET_EGRESS_RULES, SET_EGRESS_RULES_AT_PATH,
+};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
+use keyward_core::request::Api;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_egress::rule::Destination;
@@ -17,7 +22,7 @@ use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use sha2::{Digest as _, Sha256};
 
-use super::endpoints::{AUDIT_OBJECT, parse_body, respond};
+use super::endpoints::{AUDIT_OBJECT, parse_body};
 use super::rows::{self, StoredList};
 use super::{acl_path, authors, cache, inherited, is_folder, review, status};
 
@@ -39,7 +44,8 @@ pub async fn change(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Re
 
 async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let RuleChange { rules, cas, force } = parse_body(context)?;
+    let route = if context.request.api == Api::Vault { &SET_EGRESS_RULES_AT_PATH } else { &SET_EGRESS_RULES };
+    let RuleChange { rules, cas, force } = parse_body(context, route)?;
     let rules = review::normalize(rules)?;
 
     let before = cache::list(worker, mount.id, path)?;
@@ -85,7 +91,7 @@ async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<Ap
         audit_change(context, old.as_ref(), Some(&list));
         rows::put(draft, &list).map(|()| list.describe(mount))
     };
-    context.write_with_response(decide, |own| respond(context, &RuleStatus { own: Some(own), ..shown.clone() })).await
+    context.write_with_response(decide, |own| respond(route, &RuleStatus { own: Some(own), ..shown.clone() })).await
 }
 
 /// Only the nearest list applies, so a path's first one ends the rules of its folder that it does not repeat.
@@ -115,12 +121,14 @@ fn ensure_inherited_stay(worker: &Worker, mount: &Mount, new: &StoredList, shows
 }
 
 async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiResponse, Refusal> {
-    if context.params.names().iter().any(|name| name != "cas") {
-        return Err(Refusal::malformed("unknown parameter: this endpoint takes only `cas`"));
-    }
+    let is_at_path = context.request.api == Api::Vault;
+    let cas = if is_at_path {
+        context.input(&REMOVE_EGRESS_RULES_AT_PATH)?.cas
+    } else {
+        context.input(&REMOVE_EGRESS_RULES)?;
+        None
+    };
 
-    let cas = context.params.string("cas")?.map(|text| text.parse()).transpose();
-    let cas = cas.map_err(|_| Refusal::malformed("`cas` must be the `version` of the rules"))?;
     let shown = status_after(context, mount, path, None)?;
     let decide = |draft: &mut Draft<'_>| {
         let absent = Refusal::AbsentBecause("this path has no egress rules of its own".into());
@@ -129,7 +137,10 @@ async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiR
         audit_change(context, Some(&old), None);
         rows::remove(draft, mount.id, path)
     };
-    context.write_with_response(decide, |()| respond(context, &shown)).await
+    let response = |()| {
+        if is_at_path { respond(&REMOVE_EGRESS_RULES_AT_PATH, &shown) } else { respond(&REMOVE_EGRESS_RULES, &shown) }
+    };
+    context.write_with_response(decide, response).await
 }
 
 /// Returns the current list, if it has the version `cas`.

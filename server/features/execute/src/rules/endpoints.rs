@@ -2,22 +2,27 @@
 
 use std::sync::Arc;
 
+use keyward_api::route::Route;
+use keyward_api::routes::execute::{
+    GET_EGRESS_RULES_AT_PATH, LIST_EGRESS_RULES, REMOVE_EGRESS_RULES_AT_PATH, SET_EGRESS_RULES_AT_PATH,
+    TEST_EGRESS_RULES,
+};
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsAdmin;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Call, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
-use keyward_core::request::{Api, Reply, Request};
+use keyward_core::request::{Reply, Request};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
 use keyward_policy::{Operation, Parameters};
 use keyward_secrets::store::canonical_folder;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{acl_path, cache, change, listing, status, test_call};
@@ -30,51 +35,31 @@ pub const AUDIT_OBJECT: &str = "egress_rules";
 
 /// The endpoints below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.egress.read", ..READ },
-    Endpoint {
-        name: "sys.egress.change",
-        effect: Effect::Widens(Safeguard::Approval),
-        scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
-        pattern: READ.pattern,
-        fields: &[Field::objects("rules"), Field::int("cas").checked_by_handler(), Field::bool("force")],
-        verbs: &[Operation::Update, Operation::Delete],
-        accepts_folder: true,
-        audit: AuditSpec::config(AUDIT_OBJECT),
-        handler: READ.handler,
-        ..Endpoint::WRITE
-    },
-    Endpoint {
-        name: "sys.egress.test",
-        pattern: "egress-test/**",
-        fields: &[
-            Field::text("url"),
-            Field::text("method"),
-            Field::texts("placements"),
-            Field::text("statement_id"),
-            Field::text("bind_dn"),
-            Field::text("command_id"),
-        ],
-        verb: "test",
-        verbs: &[Operation::Update],
-        accepts_folder: true,
-        ..READ
-    },
+    Endpoint { name: "sys.egress.read", ..READ.serving(&GET_EGRESS_RULES_AT_PATH) },
+    Endpoint { name: "sys.egress.change", ..CHANGE.serving(&SET_EGRESS_RULES_AT_PATH) },
+    Endpoint { name: "sys.egress.remove", ..CHANGE.serving(&REMOVE_EGRESS_RULES_AT_PATH) },
+    Endpoint { name: "sys.egress.test", verb: "test", accepts_folder: true, ..READ.serving(&TEST_EGRESS_RULES) },
     Endpoint {
         name: "sys.egress.list",
-        pattern: "egress-rules",
-        fields: &[Field::text("prefix"), Field::text("after"), Field::int("limit"), Field::NO_OTHERS],
         guard: Guard::Authenticated,
         handler: Handler::Async(|context, _| Box::pin(listing::list(context))),
-        ..READ
+        ..READ.serving(&LIST_EGRESS_RULES)
     },
 ];
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
-    pattern: "egress/**",
     audit: AuditSpec::system(AUDIT_OBJECT),
     handler: Handler::Call(parse),
     ..Endpoint::READ
+};
+const CHANGE: Endpoint = Endpoint {
+    effect: Effect::Widens(Safeguard::Approval),
+    scopes: READ.scopes,
+    accepts_folder: true,
+    audit: AuditSpec::config(AUDIT_OBJECT),
+    handler: READ.handler,
+    ..Endpoint::WRITE
 };
 
 struct RulesCall {
@@ -129,11 +114,14 @@ impl RulesCall {
         }
 
         match self.operation {
-            _ if self.is_test => respond(context, &test_call::test(context, mount, path, &parse_body(context)?).await?),
+            _ if self.is_test => {
+                let request = parse_body(context, &TEST_EGRESS_RULES)?;
+                respond(&TEST_EGRESS_RULES, &test_call::test(context, mount, path, &request).await?)
+            }
             Operation::Read => {
                 let own = cache::list(context.worker, mount.id, path)?;
                 let status = status(context.worker, mount, path, own.as_deref())?;
-                respond(context, &status)
+                respond(&GET_EGRESS_RULES_AT_PATH, &status)
             }
             Operation::Update if path.ends_with('*') => {
                 Err(Refusal::malformed("a path has no wildcards: name the folder, with a final slash"))
@@ -189,17 +177,14 @@ impl Parameters for OwnParameters<'_> {
     }
 }
 
-/// Reads a JSON body strictly. The error quotes no value.
-pub(super) fn parse_body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
+/// Reads the body of a route strictly. The error names an unknown member of a rule, and quotes no value.
+pub(super) fn parse_body<In: DeserializeOwned, Out>(
+    context: &Context<'_>,
+    _: &Route<In, Out, 1>,
+) -> Result<In, Refusal> {
     if context.request.body.len() > BODY_BYTES_MAX {
         return Err(Refusal::TooLarge);
     }
     let text = context.params.body().map_or("{}", |body| body.raw().text());
     serde_json::from_str(text).map_err(|error| Refusal::malformed(keyward_egress::rule::describe_error(&error)))
-}
-
-/// On Vault's paths, the body is the `data` of an envelope.
-pub(super) fn respond(context: &Context<'_>, body: &impl Serialize) -> Result<ApiResponse, Refusal> {
-    let body = serde_json::to_value(body).map_err(Refusal::internal)?;
-    Ok(if context.request.api == Api::Vault { ApiResponse::data(&body) } else { ApiResponse::bare(200, &body) })
 }

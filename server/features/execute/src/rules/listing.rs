@@ -2,18 +2,18 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_api::egress::RulePage;
+use keyward_api::egress::{RulePage, RuleQuery};
+use keyward_api::routes::execute::LIST_EGRESS_RULES;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
+use keyward_core::request::input::page_size;
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
-use super::endpoints::respond;
 use super::{acl_path, rows};
 
-/// The most and the default number of lists in a page.
-const PAGE_MAX: usize = 1000;
 /// The size of the rows that one request examines. The next page continues from there.
 const EXAMINED_BYTES_MAX: usize = 4 << 20;
 /// The rows that are read between two yields.
@@ -21,27 +21,25 @@ const BATCH: usize = 16;
 
 pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let params = context.params;
+    let RuleQuery { prefix, after, limit } = context.input(&LIST_EGRESS_RULES)?;
     let rights = context.rights()?;
-    let limit = params.int("limit")?.map_or(Some(PAGE_MAX), |limit| usize::try_from(limit).ok());
-    let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
-    let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be a number from 1 to {PAGE_MAX}")))?;
+    let limit = page_size(limit)?;
     let keys = context.keys()?;
     let tables = worker.tables()?;
-    let prefix = params.text("prefix")?;
+    let prefix = prefix.unwrap_or_default();
     let only_mount = tables.mounts.resolve(&prefix).map(|(mount, _)| mount.id);
     // The position is encrypted, since it may be that of a list that the caller may not see.
     let domain = keys.names().folder(Id::ZERO, format!("//egress-rules/{prefix}").as_bytes());
     let open = |text: &str| keys.names().open(domain, &URL_SAFE_NO_PAD.decode(text).ok()?).ok();
     let invalid = || Refusal::malformed("`after` must be the `next` value of the previous page");
-    let mut after = params.string("after")?.map(|text| open(&text).ok_or_else(invalid)).transpose()?;
+    let mut after = after.map(|text| open(&text).ok_or_else(invalid)).transpose()?;
 
     let mut lists = Vec::new();
     let mut examined = 0;
     while lists.len() < limit && examined < EXAMINED_BYTES_MAX {
         let batch = rows::page(worker, only_mount, after.as_deref(), BATCH.min(limit - lists.len()))?;
         if batch.is_empty() {
-            return respond(context, &RulePage { lists, next: None });
+            return respond(&LIST_EGRESS_RULES, &RulePage { lists, next: None });
         }
 
         for (key, list) in batch {
@@ -59,5 +57,5 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     }
 
     let next = after.map(|key| URL_SAFE_NO_PAD.encode(keys.names().seal(domain, &key)));
-    respond(context, &RulePage { lists, next })
+    respond(&LIST_EGRESS_RULES, &RulePage { lists, next })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use keyward_api::mounts::{StoreChange, StoreInfo, StoreState};
 use keyward_core::authorization::regions;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -283,7 +284,7 @@ pub fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
 async fn validate_settings(
     context: &Context<'_>,
     mount: Option<&Arc<Mount>>,
-    store: &str,
+    store: &StoreChange,
     kinds: &Kinds,
 ) -> Result<ValidatedSettings, Refusal> {
     let worker = context.worker;
@@ -293,14 +294,15 @@ async fn validate_settings(
     let version = before.as_ref().map(|before| before.version);
 
     let engine = |settings: &Settings| {
-        let shown = settings.to_public_json();
-        (shown["namespace"].clone(), shown["mount"].clone())
+        let shown = settings.describe();
+        (shown.namespace, shown.mount)
     };
     let engine_before = before.as_ref().map(engine);
 
     let location = |settings: &Settings| {
-        let shown = settings.to_public_json();
-        ["address", "namespace", "mount", "ca_cert"].map(|name| format!("{name}: {}\n", shown[name])).concat()
+        let StoreInfo { address, namespace, mount, ca_cert, .. } = settings.describe();
+        let parts = [("address", address), ("namespace", namespace), ("mount", mount), ("ca_cert", ca_cert)];
+        parts.map(|(name, value)| format!("{name}: {}\n", json!(value))).concat()
     };
     let location_before = before.as_ref().map(location).unwrap_or_default();
 
@@ -351,32 +353,27 @@ fn settings_error(fault: &Fault) -> Refusal {
 }
 
 /// Returns a mount's settings and the current status of its store.
-async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
-    let worker = context.worker;
-    let settings = Settings::decode(&external::settings(worker, mount)?)?;
-    let mut rendered = settings.to_public_json();
+async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<StoreInfo, Refusal> {
+    let settings = Settings::decode(&external::settings(context.worker, mount)?)?;
+    Ok(StoreInfo { state: state(context.worker, mount, &settings).await?, ..settings.describe() })
+}
 
+async fn state(worker: &Worker, mount: &Mount, settings: &Settings) -> Result<StoreState, Refusal> {
     if pause::is_paused(worker)? {
-        rendered["state"] = json!({ "ready": false, "error": "not contacted before `keyward operator resume`" });
-        return Ok(rendered);
+        return Ok(StoreState::failing("not contacted before `keyward operator resume`".into()));
     }
-    if let Err(fault) = connect(worker, &settings) {
-        rendered["state"] = json!({ "ready": false, "error": fault.to_string() });
-        return Ok(rendered);
+    if let Err(fault) = connect(worker, settings) {
+        return Ok(StoreState::failing(fault.to_string()));
     }
 
     let remote = remote(worker, mount)?;
     let found = remote.vault.mount_type().await;
     remote.record_outcome(mount, worker.app.barrier.now(), found.as_ref().err());
 
-    let failure = remote.failure.lock().clone();
-    rendered["state"] = match (found, failure) {
-        (Ok(_), _) => {
-            json!({ "ready": true, "session_ends": remote.vault.session_ends().map(Timestamp::rfc3339) })
-        }
-        (Err(fault), failure) => {
-            json!({ "ready": false, "error": fault.to_string(), "since": failure.map(|(since, _)| since.rfc3339()) })
-        }
-    };
-    Ok(rendered)
+    let since = remote.failure.lock().as_ref().map(|(since, _)| since.rfc3339());
+    let session_ends = remote.vault.session_ends().map(Timestamp::rfc3339);
+    Ok(match found {
+        Ok(_) => StoreState { ready: true, session_ends, ..StoreState::default() },
+        Err(fault) => StoreState { since, ..StoreState::failing(fault.to_string()) },
+    })
 }

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
+use keyward_api::Hidden;
+use keyward_api::mounts::{StoreAuth, StoreChange, StoreInfo};
 use keyward_core::error::Refusal;
 use keyward_model::{Secret, SecretBytes};
 use keyward_peers::secret_text;
 use keyward_providers::vault::{self, Engine, Login};
-use keyward_wire::json::{Kind, Limits, Object};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 /// Default mount path of the AppRole auth method.
 const AUTH_MOUNT: &str = "approle";
@@ -43,52 +43,37 @@ enum Auth {
     },
 }
 
-/// The members of `store`.
-const KNOWN_MEMBERS: [&str; 8] =
-    ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
+/// A member without the space around it; `None` if it is empty.
+fn text(member: Option<&String>) -> Option<String> {
+    member.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+}
 
-/// The `store` object of a request.
-struct StoreParams<'a>(Object<'a>);
-
-impl StoreParams<'_> {
-    fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
-        let Some(raw) = self.0.get(name).filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
-        let text = raw.string().ok_or_else(|| Refusal::malformed(format!("`store.{name}` must be a string")))?;
-        Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
-    }
-
-    fn secret(&self, name: &str) -> Result<Option<Secret<String>>, Refusal> {
-        Ok(self.text(name)?.map(Secret::new))
-    }
+fn secret(member: Option<&Hidden>) -> Option<Secret<String>> {
+    text(member.map(|hidden| hidden.0.expose())).map(Secret::new)
 }
 
 impl Settings {
-    /// Parses the JSON object `store`. Omitted members keep their values from `before`.
+    /// Reads the settings of a request. Omitted members keep their values from `before`.
     ///
     /// # Errors
-    /// A member is missing, unknown or conflicts with another.
-    pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
-        let params = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-        let params = StoreParams(
-            params.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?,
-        );
-        if let Some((name, _)) = params.0.members().find(|(name, _)| !KNOWN_MEMBERS.contains(&&**name)) {
-            let known = KNOWN_MEMBERS.join("`, `");
-            return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));
+    /// A member is missing, is one for files, or conflicts with another.
+    pub(super) fn read(store: &StoreChange, before: Option<Self>) -> Result<Self, Refusal> {
+        if store.path.is_some() || store.writable.is_some() {
+            return Err(Refusal::malformed("`store.path` and `store.writable` are only for files"));
         }
 
-        let auth = Auth::read(&params, before.as_ref().map(|before| &before.auth))?;
-        let address = params.text("address")?;
-        let ca_cert = params.text("ca_cert")?;
+        let auth = Auth::read(store, before.as_ref().map(|before| &before.auth))?;
+        let address = text(store.address.as_ref());
+        let ca_cert = text(store.ca_cert.get());
         let Some(before) = before else {
             let address = address.ok_or_else(|| Refusal::malformed("`store.address` must be the URL of the store"))?;
-            let mount = params.text("mount")?;
+            let mount = text(store.mount.as_ref());
             let mount = mount
                 .ok_or_else(|| Refusal::malformed("`store.mount` must be the path of a KV or database engine there"))?;
             let auth = auth.ok_or_else(|| {
                 Refusal::malformed("`store` must have `role_id` and `secret_id` of an AppRole there, or a `token`")
             })?;
-            return Ok(Self { address, mount, namespace: params.text("namespace")?, ca_cert, version: 0, auth });
+            return Ok(Self { address, mount, namespace: text(store.namespace.get()), ca_cert, version: 0, auth });
         };
 
         let changes_target = address.as_ref().is_some_and(|address| *address != before.address)
@@ -103,10 +88,10 @@ impl Settings {
 
         Ok(Self {
             address: address.unwrap_or(before.address),
-            mount: params.text("mount")?.unwrap_or(before.mount),
+            mount: text(store.mount.as_ref()).unwrap_or(before.mount),
             // These two can be cleared, so an empty member differs from a missing one.
-            namespace: if params.0.get("namespace").is_some() { params.text("namespace")? } else { before.namespace },
-            ca_cert: if params.0.get("ca_cert").is_some() { ca_cert } else { before.ca_cert },
+            namespace: if store.namespace.is_absent() { before.namespace } else { text(store.namespace.get()) },
+            ca_cert: if store.ca_cert.is_absent() { before.ca_cert } else { ca_cert },
             version: before.version,
             auth: auth.unwrap_or(before.auth),
         })
@@ -162,31 +147,32 @@ impl Settings {
     }
 
     /// Returns the settings for display, without credentials.
-    pub(super) fn to_public_json(&self) -> Value {
+    pub(super) fn describe(&self) -> StoreInfo {
         let auth = match &self.auth {
-            Auth::Token(_) => json!({ "method": "token" }),
+            Auth::Token(_) => StoreAuth { method: "token".into(), mount: None, role_id: None },
             Auth::AppRole { mount, role_id, .. } => {
-                json!({ "method": "approle", "mount": mount, "role_id": role_id })
+                StoreAuth { method: "approle".into(), mount: Some(mount.clone()), role_id: Some(role_id.clone()) }
             }
         };
-        json!({
-            "address": self.address,
-            "mount": self.mount,
-            "namespace": self.namespace,
-            "ca_cert": self.ca_cert,
-            "version": (self.version > 0).then_some(self.version),
-            "auth": auth,
-        })
+        StoreInfo {
+            address: Some(self.address.clone()),
+            mount: Some(self.mount.clone()),
+            namespace: self.namespace.clone(),
+            ca_cert: self.ca_cert.clone(),
+            version: (self.version > 0).then_some(self.version.into()),
+            auth: Some(auth),
+            ..StoreInfo::default()
+        }
     }
 }
 
 impl Auth {
     /// Returns `None` if the request has no auth settings.
-    fn read(params: &StoreParams<'_>, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
-        let mount = params.text("auth_mount")?;
-        let role_id = params.text("role_id")?;
-        let secret_id = params.secret("secret_id")?;
-        let token = params.secret("token")?;
+    fn read(store: &StoreChange, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
+        let mount = text(store.auth_mount.as_ref());
+        let role_id = text(store.role_id.as_ref());
+        let secret_id = secret(store.secret_id.as_ref());
+        let token = secret(store.token.as_ref());
 
         if let Some(token) = token {
             if mount.is_some() || role_id.is_some() || secret_id.is_some() {
