@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::Nullable;
 use crate::variables::{Differences, EditedKeys, Erasure, VariableChange, VariableName};
+use crate::{Nullable, ParseError};
 
 /// The conditions of a search. All must match.
 #[skip_serializing_none]
@@ -63,8 +64,47 @@ pub struct SearchMatch {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Results))]
 pub struct BulkResponse {
-    #[cfg_attr(test, schema(value_type = Vec<OperationResult>))]
-    pub results: Vec<Value>,
+    pub results: Vec<OperationResult>,
+}
+
+impl BulkResponse {
+    /// The result of a request with one operation.
+    ///
+    /// # Errors
+    /// There is none, or more than one.
+    pub fn only(self) -> Result<OperationResult, ParseError> {
+        let [result] = <[_; 1]>::try_from(self.results).map_err(|_| ParseError::missing_field("results"))?;
+        Ok(result)
+    }
+}
+
+/// The end of an operation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BulkStatus))]
+pub enum Status {
+    /// It has succeeded.
+    Done,
+    /// The server still has to apply or promote the version of a rotation.
+    Pending,
+    /// It was tried, and has failed.
+    #[default]
+    Failed,
+    /// It was rejected before any operation ran.
+    Refused,
+    /// It was not tried, because an earlier one had failed.
+    Skipped,
+}
+
+/// The part of a failed copy or move that took effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BulkStage))]
+pub enum Stage {
+    /// The destination is complete, and the source is still there.
+    Copied,
+    /// The destination has some of the versions.
+    CopiedInPart,
 }
 
 /// The result of one operation.
@@ -76,8 +116,7 @@ pub struct OperationResult {
     pub index: usize,
     #[serde(default)]
     pub op: String,
-    /// One of `done`, `pending`, `failed`, `refused`, `skipped`.
-    pub status: String,
+    pub status: Status,
     /// The version that was written. It can be null.
     #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<u64>))]
@@ -121,19 +160,26 @@ pub struct OperationResult {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
     pub approval_id: Option<String>,
-    /// How far a failed copy or move got. One of `copied`, `copied_in_part`.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub stage: String,
+    /// How far a failed copy or move got.
+    pub stage: Option<Stage>,
 }
 
 impl OperationResult {
     /// A success without details.
     pub fn done() -> Self {
-        Self { status: "done".into(), ..Self::default() }
+        Self { status: Status::Done, ..Self::default() }
     }
 
     /// Whether the operation succeeded.
     pub fn is_done(&self) -> bool {
-        self.status == "done"
+        self.status == Status::Done
+    }
+
+    /// The most exact words that the server has for a failure.
+    pub fn cause(&self) -> Option<&str> {
+        [self.detail.as_str(), self.title.as_str()]
+            .into_iter()
+            .chain(self.code.as_deref())
+            .find(|text| !text.is_empty())
     }
 }

@@ -2,80 +2,163 @@
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+#[cfg(test)]
+mod schema;
 
-use crate::Nullable;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_with::skip_serializing_none;
+
+use crate::parse::parse_variant;
+use crate::rotations::BulkRotate;
+use crate::variables::{BulkDiff, BulkEdit, BulkErase, BulkHistory, BulkNames};
+use crate::{Null, Nullable, ParseError, SecretJson, parse_text};
 
 /// Operations on secrets.
-#[derive(Debug, Deserialize)]
+// A reader that reports errors by index leaves the operations unread, and gives each to `BulkOperation::read`.
+#[skip_serializing_none]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct BulkRequest {
-    #[cfg_attr(test, schema(value_type = Vec<crate::schemas::BulkOperation>, min_items = 1, max_items = 200))]
-    pub operations: Vec<IgnoredAny>,
+pub struct BulkRequest<Operation = BulkOperation> {
+    #[cfg_attr(test, schema(value_type = Vec<BulkOperation>, min_items = 1, max_items = 200))]
+    pub operations: Vec<Operation>,
     /// Runs the remaining operations when one is rejected or fails.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continue_on_error: bool,
     /// Applies all operations or none.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub atomic: bool,
     /// Goes on in spite of harm that the operations do not name. Without it, such harm refuses the whole batch.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
 }
 
+impl BulkRequest {
+    /// These operations, of which a refusal or a failure stops the later ones.
+    pub fn of(operations: impl IntoIterator<Item = impl Into<BulkOperation>>) -> Self {
+        let operations = operations.into_iter().map(Into::into).collect();
+        Self { operations, continue_on_error: false, atomic: false, force: false, purpose: None }
+    }
+}
+
+/// The member that names the kind of an operation.
+const TAG: &str = "op";
+
+macro_rules! operations {
+    ($($name:literal => $variant:ident($message:ident),)*) => {
+        /// One operation.
+        #[derive(Debug, Serialize)]
+        #[serde(tag = "op")]
+        pub enum BulkOperation {
+            $(#[serde(rename = $name)] $variant($message),)*
+        }
+
+        impl BulkOperation {
+            /// Reads an operation from well-formed JSON.
+            ///
+            /// # Errors
+            /// Its `op` is unknown, or its other members are not those of that operation.
+            pub fn read(text: &str) -> Result<Self, ParseError> {
+                #[derive(Deserialize)]
+                enum Kind {
+                    $(#[serde(rename = $name)] $variant,)*
+                }
+
+                #[derive(Deserialize)]
+                struct Tagged {
+                    op: Kind,
+                }
+
+                let Tagged { op } = parse_text(text, Null::Invalid)?;
+                let null = if matches!(op, Kind::Rotate) { Null::OnlyInOption } else { Null::Invalid };
+                match op {
+                    $(Kind::$variant => parse_variant(text, null, TAG).map(Self::$variant),)*
+                }
+            }
+
+            /// The name and the schema of each variant. `fields` gets the schemas of their fields.
+            #[cfg(test)]
+            fn variants(fields: &mut schema::Named) -> Vec<schema::Variant> {
+                vec![$(schema::Variant::of::<$message>($name, fields)),*]
+            }
+        }
+
+        $(impl From<$message> for BulkOperation {
+            fn from(message: $message) -> Self {
+                Self::$variant(message)
+            }
+        })*
+    };
+}
+
+operations! {
+    "copy" => Copy(BulkCopy),
+    "delete" => Delete(BulkDelete),
+    "destroy" => Destroy(BulkDestroy),
+    "diff" => Diff(BulkDiff),
+    "edit" => Edit(BulkEdit),
+    "erase" => Erase(BulkErase),
+    "history" => History(BulkHistory),
+    "move" => Move(BulkMove),
+    "names" => Names(BulkNames),
+    "read_metadata" => ReadMetadata(BulkReadMetadata),
+    "rollback" => Rollback(BulkRollback),
+    "rotate" => Rotate(BulkRotate),
+    "set" => Set(BulkSet),
+    "undelete" => Undelete(BulkUndelete),
+}
+
+impl<'de> Deserialize<'de> for BulkOperation {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::read(SecretJson::deserialize(deserializer)?.expose().get()).map_err(D::Error::custom)
+    }
+}
+
 /// Writes a version, or the one key that the URI names.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkSet {
-    /// Always `set`.
-    pub op: String,
     pub uri: String,
     /// A string or an object; for a key, any value but null.
     #[cfg_attr(test, schema(value_type = serde_json::Value))]
-    pub value: IgnoredAny,
+    pub value: SecretJson,
     /// The current version, 0 if there is none, or null for any. Required without a key.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub expected_version: Nullable<u64>,
 }
 
 /// Soft-deletes versions.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkDelete {
-    /// Always `delete`.
-    pub op: String,
     pub uri: String,
     /// By default the current one.
-    #[cfg_attr(test, schema(min_items = 1, max_items = 100))]
+    #[cfg_attr(test, schema(schema_with = schema::versions_or_current))]
     pub versions: Option<Vec<u64>>,
 }
 
 /// Restores soft-deleted versions.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkUndelete {
-    /// Always `undelete`.
-    pub op: String,
     pub uri: String,
-    #[cfg_attr(test, schema(min_items = 1, max_items = 100))]
+    #[cfg_attr(test, schema(schema_with = schema::versions))]
     pub versions: Vec<u64>,
 }
 
 /// Gives one key the value that it had in an earlier version.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkRollback {
-    /// Always `rollback`.
-    pub op: String,
     /// With `#key`.
     pub uri: String,
     /// It may be disabled, if the caller may enable it.
@@ -84,60 +167,54 @@ pub struct BulkRollback {
 }
 
 /// Erases versions permanently.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkDestroy {
-    /// Always `destroy`.
-    pub op: String,
     pub uri: String,
-    #[cfg_attr(test, schema(min_items = 1, max_items = 100))]
+    #[cfg_attr(test, schema(schema_with = schema::versions))]
     pub versions: Vec<u64>,
 }
 
 /// Reads the metadata.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkReadMetadata {
-    /// Always `read_metadata`.
-    pub op: String,
     pub uri: String,
 }
 
 /// Copies a secret.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkCopy {
-    /// Always `copy`.
-    pub op: String,
     /// It can end with `?version=`.
     pub from: String,
     pub to: String,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_versions: bool,
     /// Copies the labels too.
     pub custom_metadata: Option<bool>,
     /// The version of the destination: 0 (the default) for none, null for any.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub expected_version: Nullable<u64>,
 }
 
 /// Copies a secret with all its versions, and deletes the source.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkMove {
-    /// Always `move`.
-    pub op: String,
     pub from: String,
     pub to: String,
     /// Copies the labels too; by default true.
     pub custom_metadata: Option<bool>,
     /// The version of the destination: 0 (the default) for none, null for any.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub expected_version: Nullable<u64>,
 }

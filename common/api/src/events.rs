@@ -6,22 +6,20 @@ use keyward_model::secret_uri::unescape;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-/// The `data` of one server-sent event.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct ChangeEvent {
-    /// The kind of change.
-    #[serde(rename = "type")]
-    pub kind: EventKind,
-    /// The URI of the secret, if the event is about one.
-    pub uri: Option<String>,
-    /// As [`EventDetails::revalidate`].
-    pub revalidate: bool,
+/// The events of a stream; by default all that the caller may see.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct EventQuery {
+    /// The URI of a secret, or of a folder with a trailing slash.
+    pub prefix: Option<String>,
+    /// Event types, separated by commas.
+    pub types: Option<String>,
 }
 
 /// The kinds of event that clients treat specially.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// Events may have been missed, so cached secrets must be read again.
     Resync,
@@ -34,12 +32,27 @@ pub enum EventKind {
     /// A lease of the token or of its entity was revoked.
     LeaseRevoked,
     /// Any other kind.
-    #[default]
-    #[serde(other)]
     Other,
 }
 
-impl ChangeEvent {
+impl EventDetails {
+    /// The event that says that others may have been missed.
+    pub fn resync() -> Self {
+        Self { kind: "resync".into(), ..Self::default() }
+    }
+
+    /// Its type, as far as clients tell the types apart.
+    pub fn known_kind(&self) -> EventKind {
+        match self.kind.as_str() {
+            "resync" => EventKind::Resync,
+            "policy_activated" => EventKind::PolicyActivated,
+            "rights_changed" => EventKind::RightsChanged,
+            "token_revoked" => EventKind::TokenRevoked,
+            "lease_revoked" => EventKind::LeaseRevoked,
+            _ => EventKind::Other,
+        }
+    }
+
     /// The mount and path of the secret or role that changed, also if they make no valid URI.
     pub fn path(&self) -> Option<String> {
         unescape(self.uri.as_deref()?.split_once("://")?.1.split(['#', '?']).next()?)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::SecretData;
+use crate::{Nullable, SecretData};
 
 /// The request header that names the only key that a reader needs, escaped as in a URI.
 pub const KEY_HEADER: &str = "keyward-key";
@@ -54,12 +54,41 @@ pub struct Attribution {
     pub actor: Option<String>,
 }
 
-/// The version aliases of a secret.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+/// The aliases of a secret.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = KvAliases))]
 pub struct Aliases {
     /// The version that each alias points to.
-    pub aliases: BTreeMap<String, Option<u64>>,
+    pub aliases: BTreeMap<String, u64>,
+    /// The id of the secret in the native API.
+    #[cfg_attr(test, schema(format = "uuid"))]
+    pub secret_id: String,
+}
+
+/// A move of an alias.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = KvAliasMove))]
+pub struct AliasMove {
+    /// `current`, `next`, or a name of your own.
+    pub alias: String,
+    /// The version that it is to point to.
+    #[cfg_attr(test, schema(minimum = 1))]
+    pub version: u64,
+    /// The version that it points to now, or null if it does not exist.
+    #[cfg_attr(test, schema(value_type = Option<u64>, required = true))]
+    pub expected_previous_version: Nullable<u64>,
+    /// Promotes a staged version although it undoes later changes.
+    // A policy may permit only the other parameters, so false is not sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub force: Option<bool>,
+}
+
+impl AliasMove {
+    /// Points `alias` to `version`, if it points to `expected` now.
+    pub fn new(alias: &str, version: u64, expected: Option<u64>) -> Self {
+        Self { alias: alias.to_owned(), version, expected_previous_version: expected.into(), force: None }
+    }
 }
 
 /// The metadata of one version, and the `data` of the response to a write.

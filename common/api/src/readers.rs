@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The reads of a secret in the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretReaders {
     /// One entry for each version and subject, the latest read first.
     pub readers: Vec<VersionReader>,
@@ -17,11 +18,13 @@ pub struct SecretReaders {
     /// The names of the members whose counts are not included.
     pub missing_nodes: Vec<String>,
     /// The time until which the other members may have lost reads, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub lost_until: Option<String>,
 }
 
 /// The reads of one version by one subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VersionReader {
     /// The version's number.
     pub version: u64,
@@ -30,6 +33,7 @@ pub struct VersionReader {
     /// The number of reads.
     pub reads: u64,
     /// The time of the last read, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub last_read: String,
     /// Seconds since then, by the server's clock.
     pub seconds_ago: u64,

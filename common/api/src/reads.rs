@@ -2,22 +2,23 @@
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
-use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::SecretData;
+use crate::SecretJson;
 use crate::break_glass::AccessUse;
 use crate::grants::GrantUse;
 use crate::sdk::CacheGuidance;
 
-/// The members of a [`ReadRequest`].
+/// The members of a [`ReadRequest`], for the server's direct reader.
 pub const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
 
-/// The body of `POST secrets/read`.
+/// Names a value by `uri` alone, by `secretId`, or by `environment` and `path`.
 #[skip_serializing_none]
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ReadRequest {
     /// It can end with `#key`, and then with `?version=` or `?alias=`.
@@ -37,10 +38,35 @@ pub struct ReadRequest {
     pub purpose: Option<String>,
 }
 
+impl ReadRequest {
+    /// A read of the secret, key and version that this URI names.
+    pub fn of(uri: impl Into<String>, purpose: Option<&str>) -> Self {
+        Self { uri: Some(uri.into()), purpose: purpose.map(str::to_owned), ..Self::default() }
+    }
+}
+
+/// The version and the key of a read by path.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct ReadQuery {
+    /// The version; not with `alias`.
+    // A text, since a malformed version has its own error code.
+    #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 4294967295_u32))]
+    pub version: Option<String>,
+    /// The alias; by default `current`.
+    pub alias: Option<String>,
+    /// Returns only this key, as `value`.
+    pub key: Option<String>,
+}
+
 /// The value of a version.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretValue {
+    #[serde(default)]
     pub uri: String,
     /// Absent in an external store, and for a database role.
     #[serde(rename = "secretId")]
@@ -48,7 +74,7 @@ pub struct SecretValue {
     pub secret_id: Option<String>,
     /// Absent or null if the store keeps no versions.
     pub version: Option<u64>,
-    #[cfg_attr(test, schema(value_type = Option<crate::schemas::VersionStatus>))]
+    #[cfg_attr(test, schema(value_type = Option<crate::secrets::VersionStatus>))]
     pub status: Option<String>,
     #[cfg_attr(test, schema(format = DateTime))]
     pub created: Option<String>,
@@ -63,11 +89,12 @@ pub struct SecretValue {
     /// Without `uri`: the path below the environment.
     pub path: Option<String>,
     /// The value, or the one key that `uri` names. Absent with `key`.
-    #[cfg_attr(test, schema(value_type = Object))]
-    pub data: Option<SecretData>,
+    #[cfg_attr(test, schema(value_type = Option<Object>))]
+    pub data: Option<BTreeMap<String, SecretJson>>,
     /// Without `uri`: the value of `key`, or of a secret whose only key is `value`.
+    #[serde(default, deserialize_with = "SecretJson::present")]
     #[cfg_attr(test, schema(value_type = serde_json::Value))]
-    pub value: Option<IgnoredAny>,
+    pub value: Option<SecretJson>,
     pub grant: Option<GrantUse>,
     pub break_glass: Option<AccessUse>,
     pub cache: Option<CacheGuidance>,

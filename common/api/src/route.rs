@@ -291,6 +291,11 @@ impl Declaration {
         self.path.split_at(start).1
     }
 
+    /// Whether `path` is this route's, as for [`Route::captures`].
+    pub fn matches(&self, path: &str) -> bool {
+        capture(self.path, path, &mut vec![""; self.wildcards.len()])
+    }
+
     /// The path with each wildcard replaced. `text` gets its index, and whether it stands for one segment.
     pub fn fill(&self, text: &mut dyn FnMut(usize, bool) -> String) -> String {
         let mut indexes = 0..;

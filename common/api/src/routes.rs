@@ -45,9 +45,11 @@ macro_rules! subjects {
 
 pub mod audit;
 pub mod backups;
+pub mod bulk;
 pub mod by_uri;
 pub mod cluster;
 pub mod engines;
+pub mod events;
 pub mod execute;
 pub mod grants;
 pub mod hooks;
@@ -58,15 +60,19 @@ pub mod mfa;
 pub mod notifications;
 pub mod reports;
 pub mod rotations;
+pub mod sdk;
+pub mod secrets;
 pub mod team;
 pub mod tenants;
 
 subjects! {
     audit
     backups
+    bulk
     by_uri
     cluster
     engines
+    events
     execute
     grants
     hooks
@@ -77,6 +83,8 @@ subjects! {
     notifications
     reports
     rotations
+    sdk
+    secrets
     team
     tenants
 }

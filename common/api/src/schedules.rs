@@ -150,7 +150,7 @@ pub struct Deadline {
     /// The owning team.
     pub owner: Option<String>,
     /// From 0 to 4.
-    #[cfg_attr(test, schema(value_type = crate::schemas::Classification))]
+    #[cfg_attr(test, schema(value_type = crate::secrets::Classification))]
     pub classification: u8,
     /// Its state.
     pub rotation_status: RotationStatus,

@@ -12,8 +12,8 @@ use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, Ref, RefOr, Sche
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
 use crate::{
-    approvals, break_glass, bulk, bulk_operations, events, execute, explanations, grant_requests, grants, policies,
-    policy_steps, policy_versions, replay, sdk, secret_changes, secrets, variables,
+    approvals, break_glass, execute, explanations, grant_requests, grants, policies, policy_steps, policy_versions,
+    replay,
 };
 
 /// The types of their fields are included.
@@ -25,17 +25,6 @@ use crate::{
     break_glass::Page,
     break_glass::Request,
     break_glass::ReviewRequest,
-    bulk::SearchPage,
-    bulk::SearchRequest,
-    bulk_operations::BulkCopy,
-    bulk_operations::BulkDelete,
-    bulk_operations::BulkDestroy,
-    bulk_operations::BulkMove,
-    bulk_operations::BulkReadMetadata,
-    bulk_operations::BulkRequest,
-    bulk_operations::BulkRollback,
-    bulk_operations::BulkSet,
-    bulk_operations::BulkUndelete,
     grant_requests::GrantItem,
     grants::RevokeGrantsRequest,
     grants::Revoked,
@@ -48,20 +37,6 @@ use crate::{
     policy_steps::ReplayRequest,
     policy_steps::SubmissionRequest,
     replay::Replay,
-    sdk::Report,
-    secret_changes::AddVersionRequest,
-    secret_changes::ClassificationRequest,
-    secret_changes::CreateSecretRequest,
-    secret_changes::DescriptionRequest,
-    secret_changes::DisableRequest,
-    secret_changes::OwnerByUriRequest,
-    secret_changes::OwnerRequest,
-    secret_changes::SetAliasRequest,
-    variables::BulkDiff,
-    variables::BulkEdit,
-    variables::BulkErase,
-    variables::BulkHistory,
-    variables::BulkNames,
 )))]
 struct Messages;
 
@@ -69,9 +44,6 @@ struct Messages;
 const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<approvals::Approval>,
     response::<approvals::Person>,
-    response::<bulk::BulkResponse>,
-    response::<bulk::OperationResult>,
-    response::<events::EventDetails>,
     response::<explanations::AclExplanation>,
     response::<explanations::AclMatch>,
     response::<explanations::DeterminingRule>,
@@ -110,25 +82,6 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<policy_versions::PolicyVersion>,
     response::<policy_versions::PolicyVersionDetail>,
     response::<policy_versions::PolicyVersionPage>,
-    response::<secrets::AddedVersion>,
-    response::<secrets::AliasList>,
-    response::<secrets::AliasTarget>,
-    response::<secrets::Attribution>,
-    response::<secrets::ChangedVersion>,
-    response::<secrets::CreatedSecret>,
-    response::<secrets::ListedSecret>,
-    response::<secrets::MovedAlias>,
-    response::<secrets::SecretAttributes>,
-    response::<secrets::SecretDescription>,
-    response::<secrets::SecretMetadata>,
-    response::<secrets::SecretPage>,
-    response::<secrets::VersionList>,
-    response::<secrets::VersionMetadata>,
-    response::<variables::Differences>,
-    response::<variables::EditedKeys>,
-    response::<variables::Erasure>,
-    response::<variables::VariableChange>,
-    response::<variables::VariableName>,
 ];
 
 /// Parts of requests that responses repeat. Their schemas stay open, so that generated clients accept later releases.
@@ -192,13 +145,10 @@ macro_rules! described_as {
     };
 }
 
-described_as!(BulkOperation);
-described_as!(Classification);
 described_as!(Decision);
 described_as!(PolicyLanguage);
 described_as!(PolicyTest);
 described_as!(RuleAction);
-described_as!(VersionStatus);
 described_as!(execute::Execute, "ExecuteRequest");
 described_as!(execute::Sign, "Signature");
 

@@ -3,8 +3,6 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-/// The path of a [`Report`], below `/v1/`.
-pub const REPORT_PATH: &str = "sdk/report";
 /// With this header, the server may take the text after the scheme of a `uri` as a path, and find its mount.
 ///
 /// A client cannot tell from `team/kv/app` where the mount ends or which engine it has.
@@ -17,15 +15,17 @@ pub const NO_ENTITY_HEADER: &str = "keyward-no-entity";
 pub const HOLDS_MAX: usize = 2000;
 
 /// The member `cache` of a read: the longest that a client may use the value. A client's own bounds can be shorter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct CacheGuidance {
     /// For how long the value is fresh.
     #[serde(deserialize_with = "seconds")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub ttl_seconds: Option<u64>,
     /// For how much longer it may be served while it cannot be refreshed.
     #[serde(deserialize_with = "seconds")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub max_stale_seconds: Option<u64>,
 }
 

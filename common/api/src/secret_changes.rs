@@ -1,14 +1,15 @@
-//! Requests that change a secret below `/v1/secrets`. A value is not copied out of the body.
+//! Requests that change a secret below `/v1/secrets`.
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
-use crate::Nullable;
+use crate::{Nullable, SecretJson};
 
 /// A new secret.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct CreateSecretRequest {
@@ -19,52 +20,53 @@ pub struct CreateSecretRequest {
     pub owner_team: String,
     /// A label.
     pub rotation_strategy: String,
-    #[cfg_attr(test, schema(value_type = Option<crate::schemas::Classification>))]
+    #[cfg_attr(test, schema(value_type = Option<crate::secrets::Classification>))]
     pub classification: Option<u8>,
     /// By default `secret`.
     pub mount: Option<String>,
     /// One line of at most 512 bytes. It can be null.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<String>))]
     pub description: Nullable<String>,
 }
 
 /// A new version.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AddVersionRequest {
     /// A string is stored under the key `value`.
     #[cfg_attr(test, schema(schema_with = crate::schemas::new_value))]
-    pub value: IgnoredAny,
+    pub value: SecretJson,
     /// Reads without a version return only `CURRENT`. One of `PENDING`, `CURRENT`.
     pub status: String,
     /// The current version, 0 if there is none, or null for any. Required for `CURRENT`.
-    #[serde(rename = "expected_version", default)]
+    #[serde(rename = "expected_version", default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub expected_version: Nullable<u64>,
     /// When the version ends. It can be null.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<String>, format = DateTime))]
     pub expires_at: Nullable<String>,
 }
 
 /// The options for disabling a version.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DisableRequest {
     /// Allows disabling the current version.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub emergency: bool,
     /// Ends only these keys and their copies, so that the others can still be read one at a time. Not for the current
     /// version.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
 }
 
 /// A move of an alias.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SetAliasRequest {
@@ -76,12 +78,23 @@ pub struct SetAliasRequest {
     /// For `current`: disables the old version in the same step. Always `disable`.
     pub demote: Option<String>,
     /// Promotes a staged version although it undoes later changes.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
 
+/// The condition for removing an alias.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RemoveAliasQuery {
+    /// The version that the alias points to.
+    // A text, since a malformed version has its own error code.
+    #[cfg_attr(test, schema(value_type = u64, minimum = 1, maximum = 4294967295_u32))]
+    pub expected_version: String,
+}
+
 /// A new owner.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct OwnerRequest {
@@ -89,7 +102,7 @@ pub struct OwnerRequest {
 }
 
 /// A secret and its new owner.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct OwnerByUriRequest {
@@ -99,18 +112,19 @@ pub struct OwnerByUriRequest {
 }
 
 /// A new classification.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ClassificationRequest {
-    #[cfg_attr(test, schema(value_type = crate::schemas::Classification))]
+    #[cfg_attr(test, schema(value_type = crate::secrets::Classification))]
     pub classification: u8,
     /// The server may use the value, but no caller may read it. Unchanged if omitted.
     pub egress_only: Option<bool>,
 }
 
 /// A new description.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DescriptionRequest {

@@ -1,16 +1,61 @@
-//! Responses of `/v1/secrets`. That of a read has no type here: the server writes it around the stored bytes.
+//! Listings and metadata below `/v1/secrets`, and the responses to changes.
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::schedules::RotationStatus;
 
+/// The status of a version.
+// Only the schema: the field is a text, so that a client accepts later values.
+#[cfg(test)]
+#[derive(Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "UPPERCASE")]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(crate) enum VersionStatus {
+    Pending,
+    Current,
+    Previous,
+    Disabled,
+    Destroyed,
+}
+
+/// The schema of a classification.
+#[cfg(test)]
+pub(crate) enum Classification {}
+
+#[cfg(test)]
+impl utoipa::PartialSchema for Classification {
+    fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
+        let description = "0 public, 1 internal, 2 confidential (the default), 3 restricted, 4 critical.";
+        let number = utoipa::openapi::ObjectBuilder::new().schema_type(utoipa::openapi::Type::Integer);
+        number.minimum(Some(0)).maximum(Some(4)).description(Some(description)).into()
+    }
+}
+
+#[cfg(test)]
+impl utoipa::ToSchema for Classification {}
+
+/// A page of a folder.
+#[skip_serializing_none]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct FolderQuery {
+    /// The URI of the folder, with a trailing slash.
+    pub prefix: String,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most entries on a page.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
+    pub limit: Option<usize>,
+}
+
 /// The entries of a folder.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretPage {
     pub secrets: Vec<ListedSecret>,
@@ -21,7 +66,7 @@ pub struct SecretPage {
 }
 
 /// A secret in a folder.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ListedSecret {
@@ -33,7 +78,7 @@ pub struct ListedSecret {
 }
 
 /// A secret that was created.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct CreatedSecret {
@@ -46,7 +91,7 @@ pub struct CreatedSecret {
 }
 
 /// A secret without its versions.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretMetadata {
@@ -59,7 +104,7 @@ pub struct SecretMetadata {
     pub description: Option<String>,
     pub owner_team: Option<String>,
     pub rotation_strategy: Option<String>,
-    #[cfg_attr(test, schema(value_type = crate::schemas::Classification))]
+    #[cfg_attr(test, schema(value_type = Classification))]
     pub classification: u8,
     pub egress_only: bool,
     /// The labels.
@@ -75,12 +120,11 @@ pub struct SecretMetadata {
     #[serde(rename = "rotation_status")]
     pub rotation_status: RotationStatus,
     /// Whether a schedule rotates it. `rotationStrategy` is only a label, and schedules nothing.
-    #[serde(default)]
     pub rotation_scheduled: bool,
 }
 
 /// The caller and the operation behind a change.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Attribution {
@@ -93,7 +137,7 @@ pub struct Attribution {
 }
 
 /// The versions of a secret.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VersionList {
@@ -104,12 +148,12 @@ pub struct VersionList {
 
 /// A version without its value.
 #[skip_serializing_none]
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VersionMetadata {
     pub version: u64,
-    #[cfg_attr(test, schema(value_type = crate::schemas::VersionStatus))]
+    #[cfg_attr(test, schema(value_type = VersionStatus))]
     pub status: String,
     #[cfg_attr(test, schema(format = DateTime))]
     pub created: String,
@@ -131,14 +175,14 @@ pub struct VersionMetadata {
 }
 
 /// A version that was added.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AddedVersion {
     #[cfg_attr(test, schema(format = "uuid"))]
     pub secret_id: String,
     pub version: u64,
-    #[cfg_attr(test, schema(value_type = crate::schemas::VersionStatus))]
+    #[cfg_attr(test, schema(value_type = VersionStatus))]
     pub status: String,
     #[cfg_attr(test, schema(format = DateTime))]
     pub created: String,
@@ -147,19 +191,19 @@ pub struct AddedVersion {
 }
 
 /// A version after a change of its status.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ChangedVersion {
     #[cfg_attr(test, schema(format = "uuid"))]
     pub secret_id: String,
     pub version: u64,
-    #[cfg_attr(test, schema(value_type = crate::schemas::VersionStatus))]
+    #[cfg_attr(test, schema(value_type = VersionStatus))]
     pub status: String,
 }
 
 /// The aliases of a secret, by name.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AliasList {
@@ -169,7 +213,7 @@ pub struct AliasList {
 }
 
 /// The version that an alias points to.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AliasTarget {
     pub version: u64,
@@ -178,7 +222,7 @@ pub struct AliasTarget {
 }
 
 /// An alias after a move.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MovedAlias {
@@ -190,20 +234,20 @@ pub struct MovedAlias {
 }
 
 /// The attributes that rules see.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretAttributes {
     #[cfg_attr(test, schema(format = "uuid"))]
     pub secret_id: String,
     pub owner_team: Option<String>,
-    #[cfg_attr(test, schema(value_type = crate::schemas::Classification))]
+    #[cfg_attr(test, schema(value_type = Classification))]
     pub classification: u8,
     pub egress_only: bool,
 }
 
 /// The description of a secret.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SecretDescription {

@@ -4,43 +4,47 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::Nullable;
+use crate::SecretJson;
 use crate::rotations::Generator;
 
 /// Changes variables of one secret in one version, and keeps the others.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkEdit {
-    /// Always `edit`.
-    pub op: String,
     /// A URI, or `mount/path`.
     pub uri: String,
     /// The changes by name. An edit has exactly one of `variables`, `from` and `undo`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, VariableEdit>,
     /// Copies all variables of this secret.
     pub from: Option<String>,
     /// Takes back the last change that is not undone yet.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
     pub existing: Option<Existing>,
     /// Starts without variables if the current version is deleted or destroyed.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recreate: bool,
     /// The current version, or 0 if there is none; by default any.
     pub expected_version: Option<u64>,
     /// Only reports what would change. The result has the current `version`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 
-/// What happens to a variable that has another value. With it, given values are compared for a caller who may read.
+impl BulkEdit {
+    /// An edit of these variables. The caller names the secret.
+    pub fn of(variables: impl IntoIterator<Item = (String, VariableEdit)>) -> Self {
+        Self { variables: variables.into_iter().collect(), ..Self::default() }
+    }
+}
+
+/// The rule for a variable that has another value. With it, given values are compared for a caller who may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ExistingVariables))]
@@ -51,29 +55,63 @@ pub enum Existing {
 }
 
 /// The change of one variable: exactly one of `value`, `generate`, `remove`, `copy`, `move` and `undo`.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VariableEdit {
     /// Any JSON. It replaces the present value and is not merged with it.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "SecretJson::present")]
     #[cfg_attr(test, schema(value_type = serde_json::Value))]
-    pub value: Nullable<IgnoredAny>,
+    pub value: Option<SecretJson>,
     pub generate: Option<Generator>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub remove: bool,
     pub copy: Option<VariableSource>,
     #[serde(rename = "move")]
     pub move_from: Option<VariableSource>,
     /// Gives it the value from before its last change that is not undone yet.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
     /// Whether an existing variable may be replaced. Without `existing`, only `copy` and `move` may not.
     pub overwrite: Option<bool>,
 }
 
+impl VariableEdit {
+    /// Gives it this value.
+    pub fn set(value: SecretJson) -> Self {
+        Self { value: Some(value), ..Self::default() }
+    }
+
+    /// Gives it a random value.
+    pub fn generate(generator: Generator) -> Self {
+        Self { generate: Some(generator), ..Self::default() }
+    }
+
+    /// Removes it.
+    pub fn remove() -> Self {
+        Self { remove: true, ..Self::default() }
+    }
+
+    /// Gives it the value of another variable.
+    pub fn copy(source: VariableSource) -> Self {
+        Self { copy: Some(source), ..Self::default() }
+    }
+
+    /// Gives it the value of another variable, and removes that one.
+    pub fn move_from(source: VariableSource) -> Self {
+        Self { move_from: Some(source), ..Self::default() }
+    }
+
+    /// Takes back its last change.
+    pub fn undo() -> Self {
+        Self { undo: true, ..Self::default() }
+    }
+}
+
 /// The variable that is copied or moved.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VariableSource {
@@ -87,12 +125,11 @@ pub struct VariableSource {
 }
 
 /// Lists the changes of a secret's variables, without their values.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkHistory {
-    /// Always `history`.
-    pub op: String,
     /// A URI, or `mount/path`.
     pub uri: String,
     /// By default all variables.
@@ -100,23 +137,19 @@ pub struct BulkHistory {
 }
 
 /// Lists the names of a secret's variables, with the last change of each.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkNames {
-    /// Always `names`.
-    pub op: String,
     /// A URI, or `mount/path`.
     pub uri: String,
 }
 
 /// Names the variables in which two secrets differ.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkDiff {
-    /// Always `diff`.
-    pub op: String,
     /// A URI, or `mount/path`.
     pub uri: String,
     /// The second secret.
@@ -124,12 +157,11 @@ pub struct BulkDiff {
 }
 
 /// Destroys each version that holds one value of a variable. The other variables keep their present values.
-#[derive(Debug, Deserialize)]
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BulkErase {
-    /// Always `erase`.
-    pub op: String,
     /// A URI, or `mount/path`.
     pub uri: String,
     pub key: String,
@@ -137,7 +169,7 @@ pub struct BulkErase {
     #[cfg_attr(test, schema(minimum = 1, maximum = 4294967295_u32))]
     pub version: Option<u64>,
     /// Only reports what would go.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 
@@ -153,7 +185,6 @@ pub struct VariableName {
 
 /// The names of the variables of two secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = VariableDifferences))]
 pub struct Differences {
     /// Only the first secret has them.
@@ -166,9 +197,8 @@ pub struct Differences {
     pub compared: bool,
 }
 
-/// What goes with the value of a variable.
+/// Everything that goes with the value of a variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = VariableErasure))]
 pub struct Erasure {
     /// The versions that hold the value.
@@ -209,6 +239,18 @@ pub struct EditedKeys {
     pub set: Vec<String>,
 }
 
+/// The caller and the operation behind a change of a variable.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct VariableAuthor {
+    pub actor: String,
+    pub client_id: String,
+    #[cfg_attr(test, schema(format = "uuid"))]
+    pub entity_id: Option<String>,
+    pub operation: String,
+}
+
 /// One entry of a history.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -221,8 +263,7 @@ pub struct VariableChange {
     pub version: u64,
     pub time: String,
     /// As `created_by` in the metadata of a version.
-    #[cfg_attr(test, schema(value_type = Object))]
-    pub author: Option<Value>,
+    pub author: Option<VariableAuthor>,
     /// False if an earlier version may have made the change.
     pub exact: bool,
     /// Whether `version` still serves the value.

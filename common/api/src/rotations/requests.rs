@@ -98,9 +98,6 @@ start! {
 start! {
     /// Starts a rotation with `value` or `generator`. Without a canary, it is promoted at once.
     pub struct BulkRotate {
-        /// Always `rotate`.
-        #[cfg_attr(test, schema(required = true))]
-        pub op: String,
         /// The URI of the secret; `#key` names the key to change.
         #[cfg_attr(test, schema(required = true))]
         pub uri: String,

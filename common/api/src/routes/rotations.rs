@@ -27,7 +27,6 @@ const fn step<In>(path: &'static str) -> Route<In, Rotation, 1> {
 routes! {
     tag = "rotations", "Rotations, their schedules and their deadlines.";
     responses = [OverduePage, Schedule, ScheduleStatus];
-    schemas = [crate::rotations::BulkRotate];
 
     /// Lists rotations, the newest first.
     pub const LIST_ROTATIONS: Route<RotationQuery, RotationPage> = Route::get("rotations").returns("A page");

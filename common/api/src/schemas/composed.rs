@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use utoipa::PartialSchema;
 
 use super::as_published;
-use crate::{error, execute, grant_requests, policies, questions, reads, sdk};
+use crate::{error, execute, grant_requests, policies, questions};
 
 /// The schemas by name.
 pub(super) fn schemas() -> BTreeMap<String, Value> {
@@ -14,15 +14,8 @@ pub(super) fn schemas() -> BTreeMap<String, Value> {
     all.add_grants();
     all.add_questions();
     all.add_calls();
-    all.add_reads();
     all.add_drafts();
     all.add_errors();
-
-    all.add(
-        "CacheGuidance",
-        "The longest times for which a client may use the value.",
-        &Part::of::<sdk::CacheGuidance>().requiring(&["ttl_seconds", "max_stale_seconds"]),
-    );
 
     all.schemas
 }
@@ -30,7 +23,6 @@ pub(super) fn schemas() -> BTreeMap<String, Value> {
 /// Adds the unions. The variants of each are the schemas that have a constant for its tag, and `word` in their name.
 pub(super) fn add_unions(schemas: &mut BTreeMap<String, Value>) {
     for (name, word, tag, description) in [
-        ("BulkOperation", "Bulk", "op", "One operation."),
         ("ExecuteRequest", "Execution", "connector", "A call."),
         ("Signature", "Signature", "type", "The secret signs the request and is not sent."),
     ] {
@@ -52,11 +44,6 @@ pub(super) fn add_unions(schemas: &mut BTreeMap<String, Value>) {
 
 /// Adds the bounds of the items of lists, which the derive cannot express.
 pub(super) fn add_item_bounds(schemas: &mut BTreeMap<String, Value>) {
-    for name in ["BulkDelete", "BulkDestroy", "BulkUndelete"] {
-        let version = &mut schemas.get_mut(name).unwrap()["properties"]["versions"]["items"];
-        version["minimum"] = json!(1);
-        version["maximum"] = json!(u32::MAX);
-    }
     for name in ["RelayRequestHead", "RelayResponseHead"] {
         let pair = &mut schemas.get_mut(name).unwrap()["properties"]["headers"]["items"];
         pair["minItems"] = json!(2);
@@ -123,26 +110,6 @@ impl Schemas {
         );
         self.add("HttpBody", "A body, given by exactly one member.", &Part::of_variants::<execute::Body>());
         self.schemas.get_mut("HttpBody").unwrap()["additionalProperties"] = json!(false);
-    }
-
-    fn add_reads(&mut self) {
-        let request = Part::of::<reads::ReadRequest>().only(&reads::READ_FIELDS);
-        self.add(
-            "ReadRequest",
-            "Names a value by `uri` alone, by `secretId`, or by `environment` and `path`.",
-            &request,
-        );
-        self.schemas.get_mut("ReadRequest").unwrap()["additionalProperties"] = json!(false);
-
-        let value = Part::of::<reads::SecretValue>().requiring(&["uri"]);
-        self.add("SecretValue", "The value of a version.", &value);
-        let mut by_uri = value.without(&["path", "value", "break_glass"]).requiring(&["data"]);
-
-        // Generated clients of `/api` have plain strings here.
-        for name in ["secretId", "status", "created", "expiresAt", "decision_id"] {
-            by_uri.members[name] = json!({ "type": ["string", "null"] });
-        }
-        self.add("Secret", "The value of a version, read by its URI.", &by_uri);
     }
 
     fn add_drafts(&mut self) {
