@@ -1,24 +1,12 @@
 //! The inbox of requests that need a second person: `sys/approvals`. The server writes these same types.
 //!
-//! | request | body or query | `data` of the response |
-//! |---|---|---|
-//! | `GET sys/approvals` | `all`, `kind`, `after`, `limit` | [`RequestPage`], newest first |
-//! | `GET sys/approvals/<id>` | | [`Request`] |
-//! | `POST sys/approvals/<id>/approve`, `reject`, `withdraw` | [`Answer`] | [`Request`] |
-//! | `GET sys/approvals/config` | | [`Config`] |
-//! | `POST sys/approvals/config` | [`ConfigChange`] | [`Config`] |
-//!
 //! Names, reasons, details and differences contain users' text. Show them as plain text.
 
 use serde::{Deserialize, Serialize};
 
-/// The path of the inbox.
-pub const PATH: &str = "sys/approvals";
-/// The path of the settings.
-pub const CONFIG_PATH: &str = "sys/approvals/config";
-
 /// A request of any kind, as one caller sees it. Times are in RFC 3339.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InboxRequest))]
 pub struct Request {
     /// Its id, whose prefix tells the kind.
     pub id: String,
@@ -43,8 +31,10 @@ pub struct Request {
     /// How many it needs.
     pub approvals_needed: u32,
     /// When it was made.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub created_at: String,
     /// When its present state ends by itself.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub deadline: Option<String>,
     /// The hash of what is requested, in hex. An approval must repeat it.
     pub sha256: String,
@@ -91,6 +81,7 @@ impl Person {
 
 /// One fact about a request. A name can occur several times.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InboxDetail))]
 pub struct Detail {
     /// A name in snake case, such as `secret` or `ticket`.
     pub name: String,
@@ -118,8 +109,25 @@ pub struct Approval {
     pub comment: String,
 }
 
+/// The query of the inbox.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct InboxQuery {
+    /// Also the requests that have ended.
+    pub all: Option<bool>,
+    /// Only the requests of this kind.
+    pub kind: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// The most requests on a page.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 200, format = Int32))]
+    pub limit: Option<usize>,
+}
+
 /// A page of the inbox. Its requests have no `diff`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InboxPage))]
 pub struct RequestPage {
     /// The requests, newest first.
     pub requests: Vec<Request>,
@@ -130,8 +138,9 @@ pub struct RequestPage {
 /// The body of `approve`, `reject` and `withdraw`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InboxAnswer))]
 pub struct Answer {
-    /// [`Request::sha256`] as it was shown. `approve` needs it.
+    /// The request's `sha256` as it was shown. `approve` needs it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sha256: String,
     /// A comment. `reject` needs it.
@@ -141,37 +150,39 @@ pub struct Answer {
 
 /// The settings of approvals.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ApprovalSettings))]
 pub struct Config {
     /// The approvals that a dangerous change needs; 0 if they are off.
     pub approvals: u32,
     /// Whether approvers of changes need a recent second factor.
     pub require_mfa: bool,
     /// Whether giving somebody a group or a policy needs an approval, too.
-    #[serde(default)]
     pub memberships: bool,
     /// The group whose members approve break-glass requests; empty for none.
     pub break_glass_approvers: String,
     /// When approvals were turned on.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub enabled_at: Option<String>,
     /// The emergencies that nobody could approve now, each with the next step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub obstacles: Vec<crate::verdict::Gap>,
 }
 
-/// A change of [`Config`]. Absent settings stay as they are.
+/// A change of the settings of approvals. Absent settings stay as they are.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ApprovalSettingsChange))]
 pub struct ConfigChange {
-    /// See [`Config::approvals`].
+    /// The approvals that a dangerous change needs; 0 turns them off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approvals: Option<u32>,
-    /// See [`Config::require_mfa`].
+    /// Whether approvers of changes need a recent second factor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub require_mfa: Option<bool>,
-    /// See [`Config::memberships`].
+    /// Whether giving somebody a group or a policy needs an approval, too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memberships: Option<bool>,
-    /// See [`Config::break_glass_approvers`].
+    /// The group whose members approve break-glass requests; empty for none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub break_glass_approvers: Option<String>,
     /// Makes the change although too few persons could approve afterwards.

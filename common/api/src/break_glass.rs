@@ -2,7 +2,9 @@
 //!
 //! Members are required, so that no other response reads as an active access. Times are RFC 3339, in UTC.
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 use serde_with::skip_serializing_none;
 
 /// The start of the id of an emergency access.
@@ -105,19 +107,51 @@ pub struct Request {
 }
 
 /// The ticket in a request.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum TicketReference {
     /// An id or a URL.
     Text(String),
     /// An id, a URL or both.
-    Parts {
-        /// Such as `INC-1842`.
-        id: Option<String>,
-        /// Its address.
-        url: Option<String>,
-    },
+    Parts(#[cfg_attr(test, schema(inline))] TicketParts),
+}
+
+/// An id, a URL or both.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct TicketParts {
+    /// Such as `INC-1842`.
+    pub id: Option<String>,
+    /// Its address.
+    pub url: Option<String>,
+}
+
+/// The derived reader of an untagged enum cannot report an unknown member.
+impl<'de> Deserialize<'de> for TicketReference {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Value::deserialize(deserializer)? {
+            Value::String(text) => Ok(Self::Text(text)),
+            parts => crate::parse(&parts).map(Self::Parts).map_err(|error| match error.known_fields() {
+                Some(known) => D::Error::unknown_field("", known),
+                None => D::Error::custom(error),
+            }),
+        }
+    }
+}
+
+/// The query of a list of emergency accesses.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct EmergencyQuery {
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+    /// Only those that await a further step.
+    pub open: Option<bool>,
+    /// Only the caller's.
+    pub own: Option<bool>,
 }
 
 /// A comment on a rejection or a close.

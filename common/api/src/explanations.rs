@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::Nullable;
 use crate::team::Level;
@@ -165,8 +164,7 @@ pub struct AclExplanation {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct WhoCanPage {
-    #[cfg_attr(test, schema(value_type = Vec<PermittedSubject>))]
-    pub who: Vec<Value>,
+    pub who: Vec<PermittedSubject>,
     /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

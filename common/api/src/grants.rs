@@ -95,7 +95,7 @@ pub struct Destination {
 }
 
 /// The key or client certificate that a credential is bound to (RFC 7800).
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Confirmation {
     /// The thumbprint of a DPoP key.
@@ -163,8 +163,7 @@ pub struct RevocationQuery {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct GrantPage {
-    #[cfg_attr(test, schema(value_type = Vec<Grant>))]
-    pub grants: Vec<Value>,
+    pub grants: Vec<Grant>,
     /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

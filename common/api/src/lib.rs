@@ -13,6 +13,7 @@ pub mod applications;
 pub mod approvals;
 pub mod audit;
 pub mod auth;
+pub mod authzen;
 pub mod backup;
 pub mod break_glass;
 pub mod bulk;

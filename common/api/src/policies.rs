@@ -2,10 +2,11 @@
 
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
+use crate::Nullable;
 use crate::approvals::{Approval, Person};
 
 /// The `data` of `GET sys/policies/acl/<name>`.
@@ -15,9 +16,18 @@ pub struct AclPolicy {
     pub policy: Option<String>,
 }
 
-/// The `data` of `POST sys/policies/lint/<name>`.
+/// An ACL policy to check.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct AclLintRequest {
+    /// Its text, in HCL or JSON.
+    pub policy: String,
+}
+
+/// The warnings about an ACL policy.
 #[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AclWarnings {
     /// One text for each path that has no effect.
     pub warnings: Vec<String>,
@@ -25,7 +35,7 @@ pub struct AclWarnings {
 
 /// A document to write (`text`) or to remove (`remove`).
 #[skip_serializing_none]
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyChange {
@@ -37,28 +47,54 @@ pub struct PolicyChange {
     pub remove: Option<bool>,
 }
 
-/// The members of `POST policies/validate`.
-pub const CHANGE: &[&str] = &["changes", "tests"];
-/// The members of a new or edited draft.
-pub const DRAFT: &[&str] = &["changes", "tests", "base_version"];
+/// A [`PolicyTest`](crate::questions::PolicyTest) as its author wrote it. Drafts store and hash this form, and a stored
+/// one can be malformed, so only the server reads its members.
+pub type WrittenTest = Value;
 
-/// A request with the members of [`CHANGE`] or of [`DRAFT`].
-#[derive(Debug, Default, Serialize)]
+/// A change of rules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct PolicyChangeRequest {
+    #[serde(deserialize_with = "changes")]
+    pub changes: Vec<PolicyChange>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schema(value_type = Vec<crate::questions::PolicyTest>, max_items = 100))]
+    pub tests: Vec<WrittenTest>,
+}
+
+/// The content of a draft.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DraftRequest {
-    #[cfg_attr(test, schema(value_type = Vec<PolicyChange>))]
-    pub changes: Value,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(test, schema(value_type = Vec<crate::schemas::PolicyTest>, max_items = 100))]
-    pub tests: Vec<Value>,
+    #[serde(deserialize_with = "changes")]
+    pub changes: Vec<PolicyChange>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schema(value_type = Vec<crate::questions::PolicyTest>, max_items = 100))]
+    pub tests: Vec<WrittenTest>,
     /// The version that must be active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_version: Option<String>,
 }
 
+impl PolicyChangeRequest {
+    /// The same change as the content of a draft.
+    pub fn to_draft(&self, base_version: Option<String>) -> DraftRequest {
+        DraftRequest { changes: self.changes.clone(), tests: self.tests.clone(), base_version }
+    }
+}
+
+/// Within a change, null is the same as a missing member.
+fn changes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PolicyChange>, D::Error> {
+    Ok(match Nullable::deserialize(deserializer)? {
+        Nullable::Present(Some(changes)) => changes,
+        Nullable::Present(None) | Nullable::Absent => Vec::new(),
+    })
+}
+
 /// A change that is not active yet, or that has ended.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PolicyDraft))]
 pub struct Draft {
     pub id: String,
@@ -72,10 +108,9 @@ pub struct Draft {
     /// Whether the caller is an author.
     pub own: bool,
     /// Empty once it has ended, and in the response to an approval.
-    #[cfg_attr(test, schema(value_type = Vec<PolicyChange>))]
-    pub changes: Value,
-    #[cfg_attr(test, schema(value_type = Vec<crate::schemas::PolicyTest>))]
-    pub tests: Vec<Value>,
+    pub changes: Vec<PolicyChange>,
+    #[cfg_attr(test, schema(value_type = Vec<crate::questions::PolicyTest>))]
+    pub tests: Vec<WrittenTest>,
     /// The hash that an approval must name.
     pub content_sha256: String,
     pub reason: Option<String>,
@@ -86,6 +121,39 @@ pub struct Draft {
     pub returned: Option<String>,
     /// The version that it became.
     pub version: Option<String>,
+}
+
+impl Draft {
+    /// Its documents and tests.
+    pub fn into_change(self) -> PolicyChangeRequest {
+        PolicyChangeRequest { changes: self.changes, tests: self.tests }
+    }
+}
+
+/// A draft with the result of its validation.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct ValidatedDraft {
+    #[serde(flatten)]
+    pub draft: Draft,
+    pub valid: bool,
+    pub errors: Vec<Diagnostic>,
+    pub warnings: Vec<Diagnostic>,
+    pub readings: Vec<Reading>,
+    pub effects: Effects,
+    /// The caller would lose a right, so the change needs `force`.
+    pub loses_own: bool,
+    /// These bar the submission.
+    pub lints: Vec<Diagnostic>,
+    pub failed_tests: Vec<String>,
+}
+
+impl ValidatedDraft {
+    /// The draft has its own `base_version` and `approvals_needed`.
+    pub fn new(draft: Draft, validation: Validation) -> Self {
+        let Validation { valid, errors, warnings, readings, effects, loses_own, lints, failed_tests, .. } = validation;
+        Self { draft, valid, errors, warnings, readings, effects, loses_own, lints, failed_tests }
+    }
 }
 
 /// A rejection.
@@ -106,7 +174,7 @@ pub struct Drafts {
 }
 
 /// The result of checking a change.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PolicyValidation))]
 pub struct Validation {
     pub valid: bool,
@@ -117,12 +185,9 @@ pub struct Validation {
     pub base_version: String,
     /// The caller would lose a right, so the change needs `force`.
     pub loses_own: bool,
-    #[serde(default)]
     pub approvals_needed: u32,
     /// These bar the submission.
-    #[serde(default)]
     pub lints: Vec<Diagnostic>,
-    #[serde(default)]
     pub failed_tests: Vec<String>,
 }
 

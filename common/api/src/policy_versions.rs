@@ -33,14 +33,13 @@ pub struct ActiveDocument {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyText {
-    #[serde(default)]
     #[cfg_attr(test, schema(value_type = crate::schemas::PolicyLanguage))]
     pub language: String,
     pub text: String,
 }
 
 /// An active document.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyDocument {
     #[serde(flatten)]
@@ -71,6 +70,15 @@ pub struct ListedPolicyVersion {
     pub summary: PolicyVersion,
     /// The names of those that it changed.
     pub documents: Vec<String>,
+}
+
+/// The query of a list of versions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct PolicyVersionQuery {
+    /// The `next` of the previous page.
+    pub before: Option<String>,
 }
 
 /// A page of versions.

@@ -43,8 +43,11 @@ macro_rules! subjects {
     };
 }
 
+pub mod approvals;
 pub mod audit;
+pub mod authzen;
 pub mod backups;
+pub mod break_glass;
 pub mod bulk;
 pub mod by_uri;
 pub mod cluster;
@@ -58,6 +61,7 @@ pub mod leases;
 pub mod logins;
 pub mod mfa;
 pub mod notifications;
+pub mod policies;
 pub mod reports;
 pub mod rotations;
 pub mod sdk;
@@ -66,8 +70,11 @@ pub mod team;
 pub mod tenants;
 
 subjects! {
+    approvals
     audit
+    authzen
     backups
+    break_glass
     bulk
     by_uri
     cluster
@@ -81,6 +88,7 @@ subjects! {
     logins
     mfa
     notifications
+    policies
     reports
     rotations
     sdk

@@ -11,78 +11,15 @@ use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, Ref, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
-use crate::{
-    approvals, break_glass, execute, explanations, grant_requests, grants, policies, policy_steps, policy_versions,
-    replay,
-};
+use crate::execute;
 
 /// The types of their fields are included.
 #[derive(OpenApi)]
-#[openapi(components(schemas(
-    break_glass::AccessUse,
-    break_glass::Approval,
-    break_glass::Comment,
-    break_glass::Page,
-    break_glass::Request,
-    break_glass::ReviewRequest,
-    grant_requests::GrantItem,
-    grants::RevokeGrantsRequest,
-    grants::Revoked,
-    policies::PolicyChange,
-    policy_steps::ActivatedVersion,
-    policy_steps::ActivationRequest,
-    policy_steps::DraftApprovalRequest,
-    policy_steps::DraftRejectionRequest,
-    policy_steps::PolicyRollbackRequest,
-    policy_steps::ReplayRequest,
-    policy_steps::SubmissionRequest,
-    replay::Replay,
-)))]
+#[openapi(components(schemas()))]
 struct Messages;
 
 /// Responses whose schemas require the fields that their default value sends, even where a client accepts fewer.
-const RESPONSES: &[fn() -> (String, Value)] = &[
-    response::<approvals::Approval>,
-    response::<approvals::Person>,
-    response::<explanations::AclExplanation>,
-    response::<explanations::AclMatch>,
-    response::<explanations::DeterminingRule>,
-    response::<explanations::Explanation>,
-    response::<explanations::FailedClause>,
-    response::<explanations::MissingEntry>,
-    response::<explanations::NearMiss>,
-    response::<explanations::PermittedSubject>,
-    response::<explanations::RemoteRefusal>,
-    response::<explanations::SkippedRule>,
-    response::<explanations::WhoCanPage>,
-    response::<grants::Confirmation>,
-    response::<grants::DeniedGrant>,
-    response::<grants::Destination>,
-    response::<grants::Grant>,
-    response::<grants::GrantPage>,
-    response::<grants::GrantSummary>,
-    response::<grants::GrantUse>,
-    response::<grants::IssuedGrant>,
-    response::<grants::IssuedGrants>,
-    response::<grants::Obligation>,
-    response::<policies::Diagnostic>,
-    response::<policies::Draft>,
-    response::<policies::DraftRejection>,
-    response::<policies::Drafts>,
-    response::<policies::Effect>,
-    response::<policies::Effects>,
-    response::<policies::Reading>,
-    response::<policies::Validation>,
-    response::<policy_versions::ActiveDocument>,
-    response::<policy_versions::ActivePolicies>,
-    response::<policy_versions::ChangedDocument>,
-    response::<policy_versions::ListedPolicyVersion>,
-    response::<policy_versions::PolicyDocument>,
-    response::<policy_versions::PolicyText>,
-    response::<policy_versions::PolicyVersion>,
-    response::<policy_versions::PolicyVersionDetail>,
-    response::<policy_versions::PolicyVersionPage>,
-];
+const RESPONSES: &[fn() -> (String, Value)] = &[];
 
 /// Parts of requests that responses repeat. Their schemas stay open, so that generated clients accept later releases.
 const ALSO_IN_RESPONSES: &[&str] = &[
@@ -93,6 +30,7 @@ const ALSO_IN_RESPONSES: &[&str] = &[
     "Hooks",
     "Period",
     "PolicyChange",
+    "PolicyTest",
     "RotationTicket",
     "ScheduleSettings",
     "SqlStatement",
@@ -117,6 +55,16 @@ macro_rules! text_schema {
 }
 
 text_schema!(HttpScheme, "The scheme of a URL.", "enum": ["http", "https"]);
+text_schema!(Decision, "A decision.", "enum": ["allow", "deny"]);
+text_schema!(PolicyLanguage, "The language of a document.", "enum": ["json", "cedar"]);
+text_schema!(
+    RuleAction,
+    "An action on a secret. The default is `read`, or `issue_lease` for a database role.",
+    "enum": [
+        "read", "read_metadata", "list", "write", "rotate", "promote", "delete", "undelete", "destroy", "owner_update",
+        "administer", "use", "issue_lease", "renew_lease", "revoke_lease", "break_glass"
+    ]
+);
 text_schema!(Purpose, "The purpose, for rules and the audit log.", "pattern": "^[a-z][a-z0-9-]{1,63}$");
 text_schema!(
     GrantAction,
@@ -145,10 +93,6 @@ macro_rules! described_as {
     };
 }
 
-described_as!(Decision);
-described_as!(PolicyLanguage);
-described_as!(PolicyTest);
-described_as!(RuleAction);
 described_as!(execute::Execute, "ExecuteRequest");
 described_as!(execute::Sign, "Signature");
 

@@ -165,7 +165,11 @@ fn parameters(route: &Declaration, query: Vec<Value>) -> Vec<Value> {
 }
 
 pub(super) fn header(parameter: &Parameter) -> Value {
-    json!({ "name": parameter.name, "in": "header", "description": parameter.description, "schema": schema(parameter) })
+    let mut header = json!({ "name": parameter.name, "in": "header", "description": parameter.description, "schema": schema(parameter) });
+    if parameter.is_required {
+        header["required"] = json!(true);
+    }
+    header
 }
 
 /// The headers of a response.

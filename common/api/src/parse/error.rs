@@ -23,9 +23,11 @@ enum Defect {
 }
 
 impl ParseError {
-    /// Whether an object has a field that its type refuses. A `destination` counts as one value, which is then invalid.
+    /// Whether an object has a field that its type refuses. A `destination` or a change of rules counts as one value, which
+    /// is then invalid.
     pub fn is_unknown_field(&self) -> bool {
-        matches!(self.defect, Defect::UnknownField(_)) && self.path.last() != Some(&"destination")
+        matches!(self.defect, Defect::UnknownField(_))
+            && !matches!(self.path[..], [.., "destination"] | ["changes", "*"])
     }
 
     /// The fields of the message, if the defect is an unknown one beside them.

@@ -9,6 +9,8 @@ pub struct Parameter {
     pub description: &'static str,
     /// Its values.
     pub kind: ParameterType,
+    /// Whether a request must have this header.
+    pub is_required: bool,
 }
 
 /// The values of a [`Parameter`].
@@ -44,7 +46,12 @@ impl Parameter {
 
     /// A parameter that takes any text.
     pub const fn text(name: &'static str, description: &'static str) -> Self {
-        Self { name, description, kind: ParameterType::Text }
+        Self { name, description, kind: ParameterType::Text, is_required: false }
+    }
+
+    /// The same as a header that a request must have.
+    pub const fn required(self) -> Self {
+        Self { is_required: true, ..self }
     }
 
     /// The same with other values.

@@ -6,15 +6,12 @@ use serde_json::{Map, Value, json};
 use utoipa::PartialSchema;
 
 use super::as_published;
-use crate::{error, execute, grant_requests, policies, questions};
+use crate::{error, execute};
 
 /// The schemas by name.
 pub(super) fn schemas() -> BTreeMap<String, Value> {
     let mut all = Schemas::default();
-    all.add_grants();
-    all.add_questions();
     all.add_calls();
-    all.add_drafts();
     all.add_errors();
 
     all.schemas
@@ -59,30 +56,6 @@ struct Schemas {
 }
 
 impl Schemas {
-    fn add_grants(&mut self) {
-        let request = Part::of::<grant_requests::GrantRequest>;
-        let single = request().only(grant_requests::SINGLE).requiring(&["uri"]);
-        let batch = request().only(grant_requests::BATCH).requiring(&["items"]);
-        self.add(
-            "GrantTerms",
-            "The limits and the context of new grants. Rules can lower the limits.",
-            &single.shared_with(&batch),
-        );
-        self.add("GrantRequest", "A request for one grant.", &single.extending("GrantTerms"));
-        self.add("GrantBatchRequest", "A request for several grants.", &batch.extending("GrantTerms"));
-    }
-
-    fn add_questions(&mut self) {
-        let question =
-            |members: &[&str]| Part::of::<questions::AccessQuestion>().only(members).extending("AccessQuestion");
-        let test = question(questions::TEST).requiring(&["subject", "expect"]);
-        let who_can = question(questions::WHO_CAN);
-        self.add("AccessQuestion", "An action on a secret or folder.", &test.shared_with(&who_can));
-        self.add("PolicyTest", "A decision that must come out as stated. It needs `uri`.", &test);
-        self.add("WhoCanRequest", "A question with `uri`.", &who_can);
-        self.add("ExplainRequest", "A question with `uri`, or `decision_id` alone.", &question(questions::EXPLAIN));
-    }
-
     fn add_calls(&mut self) {
         let mut options = Part::of::<execute::Unparsed>().without(&["connector", "request"]).requiring(&["slots"]);
         options.members["grants"]["additionalProperties"]["format"] = json!("password");
@@ -110,25 +83,6 @@ impl Schemas {
         );
         self.add("HttpBody", "A body, given by exactly one member.", &Part::of_variants::<execute::Body>());
         self.schemas.get_mut("HttpBody").unwrap()["additionalProperties"] = json!(false);
-    }
-
-    fn add_drafts(&mut self) {
-        let request = Part::of::<policies::DraftRequest>;
-        self.add(
-            "PolicyChangeRequest",
-            "A change of rules.",
-            &request().only(policies::CHANGE).requiring(&["changes"]),
-        );
-
-        self.add(
-            "DraftRequest",
-            "The content of a draft.",
-            &request().only(policies::DRAFT).extending("PolicyChangeRequest"),
-        );
-
-        let parts = ["PolicyDraft", "PolicyValidation"].map(reference);
-        let validated = json!({ "description": "A draft with the result of its validation.", "allOf": parts });
-        self.schemas.insert("ValidatedDraft".into(), validated);
     }
 
     fn add_errors(&mut self) {
