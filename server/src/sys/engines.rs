@@ -62,7 +62,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let settings = keyward_approvals::Settings::of(worker)?;
-    let reads_settings = may_read(keyward_api::approvals::CONFIG_PATH);
+    let reads_settings = may_read(keyward_api::routes::approvals::GET_APPROVAL_SETTINGS.declaration.path);
     engines.unguarded_memberships = reads_settings && settings.is_on() && !settings.guards_memberships();
 
     if settings.is_on() && (reads_settings || may_read("sys/metrics")) {

@@ -12,6 +12,7 @@ mod write;
 
 use std::cmp::Ordering;
 
+use keyward_api::routes::policies::LINT_ACL_POLICY;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::PoliciesRead;
 use keyward_core::metrics::RouteFamily;
@@ -79,12 +80,9 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.policies.detailed.read", pattern: "policies/detailed/acl", verbs: &[], ..READ },
     Endpoint {
         name: "sys.policies.lint",
-        pattern: "policies/lint/**",
-        verbs: &[Operation::Update],
         guard: Guard::Authenticated,
-        fields: &[Field::text("policy")],
         handler: Handler::Sync(lint::preview),
-        ..READ
+        ..READ.serving(&LINT_ACL_POLICY)
     },
     Endpoint {
         name: "sys.policy.list",

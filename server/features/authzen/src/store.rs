@@ -63,6 +63,15 @@ struct Contents {
     documents: Vec<Document>,
 }
 
+impl Profile {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Keyward => "keyward",
+            Self::Generic => "generic",
+        }
+    }
+}
+
 impl Kind {
     fn key(self, keyring: &Keyring, name: &str) -> Vec<u8> {
         let kind = if self == Self::Policies { "policies" } else { "entities" };

@@ -2,28 +2,30 @@
 
 mod input;
 
-use keyward_api::break_glass::{Access, Approval, Comment, Page, ReviewRequest};
+use keyward_api::break_glass::{Approval, Comment, Page, ReviewRequest};
+use keyward_api::routes::break_glass::{
+    APPROVE_EMERGENCY_ACCESS, CLOSE_EMERGENCY_ACCESS, GET_EMERGENCY_ACCESS, LIST_EMERGENCY_ACCESSES, READ_IN_EMERGENCY,
+    REJECT_EMERGENCY_ACCESS, REQUEST_EMERGENCY_ACCESS, REVIEW_EMERGENCY_ACCESS,
+};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsBreakGlass;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
-use keyward_core::request::input::Query;
 use keyward_model::event::EventKind;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use crate::viewer::Viewer;
 use crate::{answer, request, view};
 
 macro_rules! step {
-    ($name:literal, $kind:ident, $handler:ident) => {
+    ($name:literal, $route:ident, $kind:ident, $handler:ident) => {
         Endpoint {
             name: concat!("break-glass.", $name),
-            pattern: concat!("*/", $name),
             effect: Effect::Neutral,
             handler: Handler::Async(|context, id| Box::pin($handler(context, id))),
-            ..write(EventKind::$kind)
+            ..write(EventKind::$kind).serving(&$route)
         }
     };
 }
@@ -31,29 +33,32 @@ macro_rules! step {
 /// The endpoints. `read` comes from the native API, because request and response are those of any other read.
 pub const fn with_read(read: Handler) -> [Endpoint; 8] {
     [
-        Endpoint { name: "break-glass.list", handler: Handler::Sync(|context, _| list(context)), ..READ },
+        Endpoint {
+            name: "break-glass.list",
+            handler: Handler::Sync(|context, _| list(context)),
+            ..READ.serving(&LIST_EMERGENCY_ACCESSES)
+        },
         Endpoint {
             name: "break-glass.request",
             effect: Effect::Widens(Safeguard::Review),
             first_secret: Some(input::first_secret),
             handler: Handler::Async(|context, _| Box::pin(create(context))),
-            ..write(EventKind::BreakGlassRequested)
+            ..write(EventKind::BreakGlassRequested).serving(&REQUEST_EMERGENCY_ACCESS)
         },
         // `POST /v1/secrets/read` with the header `Keyward-Break-Glass` is routed here, too.
         Endpoint {
             name: "break-glass.read",
-            pattern: "read",
             credential: Some(&credential::VALUE),
             effect: Effect::Widens(Safeguard::Review),
             first_secret: Some(input::first_secret),
             handler: read,
-            ..write(EventKind::BreakGlassRead)
+            ..write(EventKind::BreakGlassRead).serving(&READ_IN_EMERGENCY)
         },
-        Endpoint { name: "break-glass.show", pattern: "*", handler: Handler::Sync(show), ..READ },
-        step!("approve", BreakGlassApproved, approve),
-        step!("reject", BreakGlassRejected, reject),
-        step!("close", BreakGlassClosed, close),
-        step!("review", BreakGlassReviewed, review),
+        Endpoint { name: "break-glass.show", handler: Handler::Sync(show), ..READ.serving(&GET_EMERGENCY_ACCESS) },
+        step!("approve", APPROVE_EMERGENCY_ACCESS, BreakGlassApproved, approve),
+        step!("reject", REJECT_EMERGENCY_ACCESS, BreakGlassRejected, reject),
+        step!("close", CLOSE_EMERGENCY_ACCESS, BreakGlassClosed, close),
+        step!("review", REVIEW_EMERGENCY_ACCESS, BreakGlassReviewed, review),
     ]
 }
 
@@ -74,48 +79,48 @@ const fn write(kind: EventKind) -> Endpoint {
 }
 
 fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (accesses, next) = Viewer::of(context)?.list(input::filter(&context.request.query)?)?;
+    let (accesses, next) = Viewer::of(context)?.list(input::filter(&context.input(&LIST_EMERGENCY_ACCESSES)?)?)?;
     let next = next.map(|next| String::from_utf8_lossy(&next.text()).into_owned());
-    Ok(ApiResponse::bare(200, &json!(Page { accesses, next })))
+    respond(&LIST_EMERGENCY_ACCESSES, &Page { accesses, next })
 }
 
 fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    Query::read(&context.request.query, &[])?;
-    Ok(respond(200, &viewer.show(id)?))
+    context.input(&GET_EMERGENCY_ACCESS)?;
+    respond(&GET_EMERGENCY_ACCESS, &viewer.show(id)?)
 }
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let emergency = request::create(context, &input::request(context)?).await?;
-    Ok(respond(201, &view::of(context.worker, &emergency, true)?))
+    let wanted = input::request(context, input::body(context, &REQUEST_EMERGENCY_ACCESS)?)?;
+    let emergency = request::create(context, &wanted).await?;
+    respond(&REQUEST_EMERGENCY_ACCESS, &view::of(context.worker, &emergency, true)?)
 }
 
 async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
     context.worker.check_may_administer(context.session()?)?;
-    let Approval { sha256, comment, reason } = input::body(context)?;
+    let Approval { sha256, comment, reason } = input::body(context, &APPROVE_EMERGENCY_ACCESS)?;
     let emergency = answer::approve(&viewer, id, sha256.as_deref(), &input::comment(comment, reason)?).await?;
-    Ok(respond(200, &viewer.describe(&emergency)?))
+    respond(&APPROVE_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let Comment { comment, reason } = input::body(context)?;
-    Ok(respond(200, &viewer.describe(&answer::reject(&viewer, id, &input::comment(comment, reason)?).await?)?))
+    let Comment { comment, reason } = input::body(context, &REJECT_EMERGENCY_ACCESS)?;
+    let emergency = answer::reject(&viewer, id, &input::comment(comment, reason)?).await?;
+    respond(&REJECT_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn close(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let Comment { comment, reason } = input::body(context)?;
-    Ok(respond(200, &viewer.describe(&answer::close(&viewer, id, &input::comment(comment, reason)?).await?)?))
+    let Comment { comment, reason } = input::body(context, &CLOSE_EMERGENCY_ACCESS)?;
+    let emergency = answer::close(&viewer, id, &input::comment(comment, reason)?).await?;
+    respond(&CLOSE_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn review(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let ReviewRequest { outcome, notes } = input::body(context)?;
-    Ok(respond(200, &viewer.describe(&answer::review(&viewer, id, outcome, &notes.unwrap_or_default()).await?)?))
-}
-
-fn respond(status: u16, access: &Access) -> ApiResponse {
-    ApiResponse::bare(status, &json!(access))
+    let ReviewRequest { outcome, notes } = input::body(context, &REVIEW_EMERGENCY_ACCESS)?;
+    let emergency = answer::review(&viewer, id, outcome, &notes.unwrap_or_default()).await?;
+    respond(&REVIEW_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }

@@ -1,8 +1,8 @@
 //! Parsing and validation of grant requests.
 
 use keyward_api::Nullable;
-use keyward_api::grant_requests::{GrantItem, GrantRequest};
-use keyward_api::grants::GrantSelector;
+use keyward_api::grant_requests::{GrantBatchRequest, GrantItem, GrantRequest};
+use keyward_api::grants::{Confirmation, GrantSelector};
 use keyward_cedar::Action;
 use keyward_core::authorization::decision;
 use keyward_core::authorization::resources::{check_uri_for, require_served};
@@ -53,22 +53,14 @@ pub(super) fn action(name: &str) -> Result<Action, Refusal> {
 
 /// Checks a request for one grant.
 pub(super) fn single(context: &Context<'_>, body: &GrantRequest) -> Result<GrantParams, Refusal> {
-    const MESSAGE: &str = "`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db";
-    let uri = body.uri.clone().ok_or_else(|| invalid(MESSAGE))?;
-    let item = GrantItem { uri, action: body.action.clone(), destination: body.destination.clone(), required: true };
-    grant_params(context, &item, body)
-}
-
-/// Checks the URI, action and destination of `item`, and the limits of `body`.
-fn grant_params(context: &Context<'_>, item: &GrantItem, body: &GrantRequest) -> Result<GrantParams, Refusal> {
     if body.aud.as_ref().is_some_and(|audience| *audience != context.worker.app.config.enforcement.secrets_audience) {
         return Err(invalid(
             "`aud` must be the audience of this server: `enforcement.secrets_audience` in its configuration",
         ));
     }
 
-    let uri = uri(&item.uri)?;
-    let action = item.action.as_deref().map_or(Ok(default_action(&uri)), action)?;
+    let uri = uri(&body.uri)?;
+    let action = body.action.as_deref().map_or(Ok(default_action(&uri)), action)?;
     require_served(&context.worker.app, &uri)?;
     check_uri_for(&uri, action)?;
 
@@ -76,7 +68,7 @@ fn grant_params(context: &Context<'_>, item: &GrantItem, body: &GrantRequest) ->
     Ok(GrantParams {
         uri,
         action,
-        destination: destination(item.destination.get(), action)?,
+        destination: destination(body.destination.get(), action)?,
         purpose: body
             .purpose
             .clone()
@@ -100,26 +92,26 @@ fn grant_params(context: &Context<'_>, item: &GrantItem, body: &GrantRequest) ->
 }
 
 /// Parses the items of a batch, each with its `required` flag (denying a required item rejects the batch).
-pub(super) fn items(context: &Context<'_>, body: &GrantRequest) -> Result<Vec<(GrantParams, bool)>, Refusal> {
+pub(super) fn items(context: &Context<'_>, body: &GrantBatchRequest) -> Result<Vec<(GrantParams, bool)>, Refusal> {
     if !(1..=ITEMS_MAX).contains(&body.items.len()) {
         return Err(invalid("`items` must be a list of 1 to 100 objects with a `uri`"));
     }
     let batch = Some(decision::id(context.request.id, context.request.received).replacen("ev_", "gb_", 1));
     let read = |item: &GrantItem| {
-        Ok((GrantParams { batch: batch.clone(), ..grant_params(context, item, body)? }, item.required))
+        Ok((GrantParams { batch: batch.clone(), ..single(context, &body.for_item(item))? }, item.required))
     };
     body.items.iter().map(read).collect()
 }
 
 /// The caller-supplied request id, which prevents replays.
-pub(super) fn jti(body: &GrantRequest) -> Result<Option<String>, Refusal> {
-    caller_id(body.jti.as_deref(), "`jti` must be 1 to 128 visible ASCII characters")
+pub(super) fn jti(given: Option<&str>) -> Result<Option<String>, Refusal> {
+    caller_id(given, "`jti` must be 1 to 128 visible ASCII characters")
 }
 
 /// Checks that `cnf`, if given, names exactly the key or certificate that this request proves possession of.
-pub(super) fn check_binding(context: &Context<'_>, body: &GrantRequest) -> Result<(), Refusal> {
-    let Some(cnf) = &body.cnf else { return Ok(()) };
-    let requested = (cnf["jkt"].as_str(), cnf["x5t#S256"].as_str());
+pub(super) fn check_binding(context: &Context<'_>, cnf: Option<&Confirmation>) -> Result<(), Refusal> {
+    let Some(cnf) = cnf else { return Ok(()) };
+    let requested = (cnf.jkt.as_deref(), cnf.certificate.as_deref());
     let sender = context.permit.sender();
     if requested != (None, None) && requested == (sender.jkt(), sender.x5t()) {
         Ok(())

@@ -8,10 +8,10 @@ pub mod output;
 
 use std::borrow::Cow;
 
-use keyward_api::Null;
-use keyward_api::grant_requests::{self, GrantRequest};
-use keyward_api::grants::{DeniedGrant, GrantPage, IssuedGrant, IssuedGrants, RevokeGrantsRequest, Revoked};
-use keyward_api::routes::grants::{GET_GRANT, LIST_GRANTS};
+use keyward_api::grants::{DeniedGrant, GrantPage, IssuedGrant, IssuedGrants, Revoked};
+use keyward_api::routes::grants::{
+    GET_GRANT, ISSUE_GRANT, ISSUE_GRANTS, LIST_GRANTS, RENEW_GRANT, REVOKE_GRANT, REVOKE_GRANTS,
+};
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsLease, SecretsRead, SecretsUse};
@@ -22,14 +22,13 @@ use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
-use keyward_core::request::input::{INVALID_AFTER, Members, PAGE_MAX, Query, invalid, message};
+use keyward_core::request::input::{INVALID_AFTER, invalid, page_size};
 use keyward_core::tables::engine::MountPoint;
 use keyward_leases::Selector;
 use keyward_model::event::{EventKind, EventOutcome, Ulid};
 use keyward_policy::grant::{Grant, GrantStatus};
 use keyward_policy::{AclRequest, Operation};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// The ACL path that allows reading and revoking other callers' grants. Requires `sudo`.
 const ADMIN_PATH: &str = "sys/authz/grants";
@@ -47,37 +46,31 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "grants.list", handler: Handler::Sync(|context, _| list(context)), ..READ.serving(&LIST_GRANTS) },
     Endpoint {
         name: "grants.create",
-        pattern: "",
         first_secret: Some(input::first_secret),
         handler: Handler::Async(|context, _| Box::pin(create(context))),
-        ..ISSUE
+        ..ISSUE.serving(&ISSUE_GRANT)
     },
     Endpoint {
         name: "grants.batch",
-        pattern: "batch",
         first_secret: Some(input::first_secret),
         handler: Handler::Async(|context, _| Box::pin(batch(context))),
-        ..ISSUE
+        ..ISSUE.serving(&ISSUE_GRANTS)
     },
     Endpoint {
         name: "grants.revoke",
-        pattern: "revoke",
         handler: Handler::Async(|context, _| Box::pin(revoke(context))),
-        ..REVOKE
+        ..REVOKE.serving(&REVOKE_GRANTS)
     },
     Endpoint { name: "grants.read", handler: Handler::Sync(show), ..READ.serving(&GET_GRANT) },
     Endpoint {
         name: "grants.delete",
-        pattern: "*",
-        verbs: &[Operation::Delete],
         handler: Handler::Async(|context, id| Box::pin(delete(context, id))),
-        ..REVOKE
+        ..REVOKE.serving(&REVOKE_GRANT)
     },
     Endpoint {
         name: "grants.renew",
-        pattern: "*/renew",
         handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
-        ..ISSUE
+        ..ISSUE.serving(&RENEW_GRANT)
     },
 ];
 
@@ -105,11 +98,11 @@ const REVOKE: Endpoint = Endpoint {
 };
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let body: GrantRequest = Members::of(context.params.body(), grant_requests::SINGLE)?.read()?;
-    input::check_binding(context, &body)?;
+    let body = context.input(&ISSUE_GRANT)?;
+    input::check_binding(context, body.cnf.as_ref())?;
     let wanted = input::single(context, &body)?;
-    let jti = input::jti(&body)?;
-    issue_one(context, wanted, jti.as_deref(), None).await
+    let jti = input::jti(body.jti.as_deref())?;
+    respond(&ISSUE_GRANT, &issue_one(context, wanted, jti.as_deref(), None).await?)
 }
 
 /// Issues one grant, audited in the request's own record. `renews` is the row key of the grant that it replaces.
@@ -118,23 +111,23 @@ async fn issue_one(
     wanted: GrantParams,
     jti: Option<&str>,
     renews: Option<&[u8; 32]>,
-) -> Result<ApiResponse, Refusal> {
+) -> Result<IssuedGrant, Refusal> {
     let mut audit_context = context.audit().borrow().clone();
     let authorized = issue::approve(context, wanted, &mut audit_context);
     context.update_audit(|own| own.copy_resource_from(audit_context));
     let issued = issue::write(context, vec![authorized?], jti, renews).await?;
     let keys = context.keys()?;
     let issued = issued.first().ok_or_else(|| Refusal::internal("the grant just written is missing"))?;
-    Ok(ApiResponse::bare(201, &json!(output::issued(&keys, issued))))
+    Ok(output::issued(&keys, issued))
 }
 
 /// Issues a batch of grants, with one audit record per item. If the whole batch is rejected, the request's record names
 /// no secret.
 async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let body: GrantRequest = Members::of(context.params.body(), grant_requests::BATCH)?.read()?;
-    input::check_binding(context, &body)?;
+    let body = context.input(&ISSUE_GRANTS)?;
+    input::check_binding(context, body.cnf.as_ref())?;
     let items = input::items(context, &body)?;
-    let jti = input::jti(&body)?;
+    let jti = input::jti(body.jti.as_deref())?;
 
     let mut authorized = Vec::new();
     let mut indexes = Vec::new();
@@ -189,24 +182,15 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         .collect();
     let denied: Vec<_> =
         denied.iter().map(|item| DeniedGrant { index: item.index, code: item.problem.code.into() }).collect();
-    Ok(ApiResponse::bare(201, &json!(IssuedGrants { batch_id, grants, denied })))
+    respond(&ISSUE_GRANTS, &IssuedGrants { batch_id, grants, denied })
 }
 
 fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let query = Query::read(&context.request.query, &["prefix", "after", "limit", "all"])?;
-    let limit = query.limit()?.unwrap_or(PAGE_MAX);
+    let query = context.input(&LIST_GRANTS)?;
+    let limit = page_size(query.limit)?;
+    let after = query.after.map(|id| output::cursor(&id).ok_or_else(|| invalid(INVALID_AFTER))).transpose()?;
 
-    let after = match query.get("after") {
-        None => None,
-        Some(id) => Some(output::cursor(id).ok_or_else(|| invalid(INVALID_AFTER))?),
-    };
-
-    let all = match query.get("all") {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(invalid("`all` must be true or false")),
-    };
-
+    let all = query.all == Some(true);
     if all && !is_grant_admin(context)? {
         return Err(Refusal::Denied);
     }
@@ -217,12 +201,12 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let next = last.map(|key| output::next(&key));
 
     let now = context.worker.app.barrier.effective_now();
-    let prefix = query.get("prefix").unwrap_or_default();
+    let prefix = query.prefix.unwrap_or_default();
 
     // The prefix is applied to the page that was read, so a page can be empty and still have a `next`.
-    let matching = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
-    let grants: Vec<_> = matching.map(|(_, grant)| json!(output::describe(grant, now))).collect();
-    Ok(ApiResponse::bare(200, &json!(GrantPage { grants, next })))
+    let matching = found.iter().filter(|(_, grant)| grant.uri.starts_with(&prefix));
+    let grants = matching.map(|(_, grant)| output::describe(grant, now)).collect();
+    respond(&LIST_GRANTS, &GrantPage { grants, next })
 }
 
 fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
@@ -232,11 +216,7 @@ fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 }
 
 async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let cascades = match Query::read(&context.request.query, &["cascade"])?.get("cascade") {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(invalid("`cascade` must be true or false")),
-    };
+    let cascades = context.input(&REVOKE_GRANT)?.cascade == Some(true);
 
     let found = find_grant(context, id);
     if let Ok(found) = &found {
@@ -255,16 +235,16 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
         };
         // A lease may outlive the row of its grant.
         if cascade::end_leases(context, &Selector::Grant(id), is_admin, is_selected).await? > 0 {
-            return Ok(ApiResponse::no_content());
+            return respond(&REVOKE_GRANT, &());
         }
     }
 
-    found.map(|_| ApiResponse::no_content())
+    found.and_then(|_| respond(&REVOKE_GRANT, &()))
 }
 
 async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = rows::holder(context.session()?);
-    let request: RevokeGrantsRequest = message(context.params.body(), Null::Invalid)?;
+    let request = context.input(&REVOKE_GRANTS)?;
     request.reason.as_deref().map_or(Ok(()), input::check_reason)?;
 
     let is_admin = is_grant_admin(context)?;
@@ -296,12 +276,12 @@ async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         0
     };
 
-    Ok(ApiResponse::bare(200, &json!(Revoked { revoked, leases: (leases > 0).then_some(leases as u64) })))
+    respond(&REVOKE_GRANTS, &Revoked { revoked, leases: (leases > 0).then_some(leases as u64) })
 }
 
 /// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.
 async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Members::of(context.params.body(), &[])?;
+    context.input(&RENEW_GRANT)?;
     let found = find_grant(context, id)?;
     let grant: &Grant = &found.grant;
     let now = context.worker.app.barrier.effective_now();
@@ -326,7 +306,7 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
         batch: None,
         approval: None,
     };
-    issue_one(context, wanted, None, Some(&found.key)).await
+    respond(&RENEW_GRANT, &issue_one(context, wanted, None, Some(&found.key)).await?)
 }
 
 /// Looks up a grant by id and adds it to the request's audit record. Callers other than its holder or an administrator

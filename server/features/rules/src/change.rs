@@ -1,10 +1,10 @@
 //! Activates drafts.
 
-use keyward_api::Null;
 use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest};
+use keyward_api::routes::policies::ACTIVATE_DRAFT;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::message;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::tables::rules::change;
 use keyward_core::tables::rules::change::VersionInfo;
 use keyward_core::tables::rules::compiler::Compiler;
@@ -12,7 +12,6 @@ use keyward_core::tables::rules::rows::{Origin, Version};
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::check::CheckedChange;
 use super::draft::changed_meanwhile;
@@ -23,7 +22,7 @@ use super::{caller_name, check_if_match, read, require_write, version_name};
 /// `POST /v1/policies/drafts/{id}/activate`.
 pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let ActivationRequest { force } = message(context.params.body(), Null::Invalid)?;
+    let ActivationRequest { force } = context.input(&ACTIVATE_DRAFT)?;
 
     // Compiling is too slow for a command, so the checks come first, and the command confirms the draft's hash.
     let seen = Current::read(context, id)?.review;
@@ -84,7 +83,7 @@ pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiRespo
         Ok(version)
     };
 
-    let response = |version: Version| Ok(ApiResponse::bare(200, &json!(activated(version.number))));
+    let response = |version: Version| respond(&ACTIVATE_DRAFT, &activated(version.number));
     context.write_with_response(decide, response).await
 }
 

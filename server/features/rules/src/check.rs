@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_api::policies::{self as api, Diagnostic, PolicyChange, Reading, Validation};
+use keyward_api::routes::policies::VALIDATE_POLICIES;
 use keyward_approvals::Settings;
 use keyward_cedar::{Bindings, Compiled, Document, Expansion, Language, NamedResource, RuleDiagnostic, RuleSet};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::pipeline::declared::respond;
+use keyward_core::request::input::invalid;
 use keyward_core::rows::Applied;
 use keyward_core::tables::mounts::MountTable;
 use keyward_core::tables::rules::active::{ActiveRules, LoadedDocument};
@@ -19,7 +21,7 @@ use keyward_core::tables::rules::rows::{Text, TextLocation};
 use keyward_core::tables::rules::schemes::{SchemeMismatch, find_mismatch};
 use keyward_core::tables::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX, change, rows};
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::effects::{self, Effects};
 use super::review::{Content, cases, lints};
@@ -44,15 +46,13 @@ pub(super) struct CheckedChange {
     pub(super) permit: Option<CompilePermit>,
 }
 
-/// Parses the `changes` member.
+/// Checks the `changes` of a request.
 ///
 /// # Errors
 /// It is not a list of documents.
-pub(super) fn changes(body: Members<'_>) -> Result<Vec<ProposedChange>, Refusal> {
+pub(super) fn changes(given: Vec<PolicyChange>) -> Result<Vec<ProposedChange>, Refusal> {
     const MESSAGE: &str = "`changes` must be a list of objects with a `name`, and a `text` or `remove`: true; `language` is \"cedar\" or \
                        \"json\"";
-
-    let given = body.get("changes").and_then(|raw| serde_json::from_str::<Vec<PolicyChange>>(raw.text()).ok());
 
     let read = |PolicyChange { name, language, text, remove }| match (text, remove) {
         (Some(text), None | Some(false)) => {
@@ -68,7 +68,7 @@ pub(super) fn changes(body: Members<'_>) -> Result<Vec<ProposedChange>, Refusal>
         _ => Err(invalid(MESSAGE)),
     };
 
-    let changes = given.ok_or_else(|| invalid(MESSAGE))?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    let changes = given.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
     change::check(changes.iter().map(ProposedChange::name))?;
     Ok(changes)
 }
@@ -76,12 +76,12 @@ pub(super) fn changes(body: Members<'_>) -> Result<Vec<ProposedChange>, Refusal>
 /// `POST /v1/policies/validate`.
 pub(super) async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
-    let body = Members::of(context.params.body(), api::CHANGE)?;
-    let changes = changes(body)?;
-    let tests = cases::parse(body)?;
+    let request = context.input(&VALIDATE_POLICIES)?;
+    let changes = changes(request.changes)?;
+    cases::check(&request.tests)?;
 
     let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
-    Ok(ApiResponse::bare(200, &checked.report(context, &tests).await?))
+    respond(&VALIDATE_POLICIES, &checked.report(context, &request.tests).await?)
 }
 
 impl CheckedChange {
@@ -363,11 +363,11 @@ impl CheckedChange {
         Ok(())
     }
 
-    /// The validation result as JSON, with the result of `tests` and the demands of a review.
+    /// The result of the validation, with the result of `tests` and the demands of a review.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
-    pub(super) async fn report(&self, context: &Context<'_>, tests: &[Value]) -> Result<Value, Refusal> {
+    pub(super) async fn report(&self, context: &Context<'_>, tests: &[Value]) -> Result<Validation, Refusal> {
         let settings = Settings::of(context.worker)?;
         let failed_tests = cases::failures(context, self, tests).await?;
         let (needed, found) = if settings.is_on() {
@@ -376,7 +376,7 @@ impl CheckedChange {
             (0, Vec::new())
         };
 
-        let validation = Validation {
+        Ok(Validation {
             valid: self.errors.is_empty(),
             errors: self.errors.clone(),
             warnings: self.warnings.clone(),
@@ -387,8 +387,7 @@ impl CheckedChange {
             approvals_needed: needed,
             lints: found.iter().map(|(name, lint)| diagnostic(name, lint)).collect(),
             failed_tests,
-        };
-        Ok(json!(validation))
+        })
     }
 }
 

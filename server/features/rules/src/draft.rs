@@ -1,12 +1,12 @@
 //! Handlers that create, edit and submit drafts.
 
-use keyward_api::policy_steps::SubmissionRequest;
-use keyward_api::{Null, policies};
+use keyward_api::policies::{DraftRequest, ValidatedDraft, Validation};
+use keyward_api::routes::policies::{CREATE_DRAFT, EDIT_DRAFT, SUBMIT_DRAFT};
 use keyward_approvals::{Approvals, Person, Settings};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, message};
+use keyward_core::pipeline::declared::respond;
 use keyward_core::tables::rules::compiler::Compiler;
 use keyward_core::tables::rules::drafts::{self, Proposal, ProposedChange};
 use keyward_core::tables::rules::rows;
@@ -32,9 +32,10 @@ pub(super) struct Prepared {
 
 /// `POST /v1/policies/drafts`.
 pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (prepared, validation) = from_request(context).await?;
+    require_write(context)?;
+    let (prepared, validation) = prepare(context, context.input(&CREATE_DRAFT)?).await?;
     let decide = |draft: &mut Draft<'_>| prepared.add(context, draft);
-    context.write_with_response(decide, |(proposal, review)| Ok(respond(201, &proposal, &review, &validation))).await
+    context.write_with_response(decide, |stored| respond(&CREATE_DRAFT, &validated(&stored, &validation))).await
 }
 
 /// `PUT /v1/policies/drafts/{id}`.
@@ -43,7 +44,7 @@ pub(super) async fn edit(context: &Context<'_>, id: &str) -> Result<ApiResponse,
     // This only saves compiling. The command checks the state again.
     Current::read(context, id)?.review.after(Event::Edit)?;
 
-    let (prepared, validation) = from_request(context).await?;
+    let (prepared, validation) = prepare(context, context.input(&EDIT_DRAFT)?).await?;
 
     let decide = |draft: &mut Draft<'_>| {
         let mut review = Current::for_update(context, draft, id)?.review;
@@ -61,13 +62,13 @@ pub(super) async fn edit(context: &Context<'_>, id: &str) -> Result<ApiResponse,
         prepared.store(context, draft, &proposal, &mut review)?;
         Ok((proposal, review))
     };
-    context.write_with_response(decide, |(proposal, review)| Ok(respond(200, &proposal, &review, &validation))).await
+    context.write_with_response(decide, |stored| respond(&EDIT_DRAFT, &validated(&stored, &validation))).await
 }
 
 /// `POST /v1/policies/drafts/{id}/submit`.
 pub(super) async fn submit(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let request: SubmissionRequest = message(context.params.body(), Null::Invalid)?;
+    let request = context.input(&SUBMIT_DRAFT)?;
     let given = reason(request.reason)?.unwrap_or_default();
 
     let seen = Current::read(context, id)?.review;
@@ -110,9 +111,7 @@ pub(super) async fn submit(context: &Context<'_>, id: &str) -> Result<ApiRespons
         enqueue(draft, &notification)?;
         Ok(review)
     };
-    context
-        .write_with_response(decide, |review| Ok(ApiResponse::bare(200, &review.to_json(Some(&proposal), true))))
-        .await
+    context.write_with_response(decide, |review| respond(&SUBMIT_DRAFT, &review.describe(Some(&proposal), true))).await
 }
 
 /// The error for a draft or setting that changed between the checks of a request and its command.
@@ -194,15 +193,13 @@ impl Prepared {
     }
 }
 
-/// Reads and checks the body of a new or edited draft. Also returns the result of its validation.
-async fn from_request(context: &Context<'_>) -> Result<(Prepared, Value), Refusal> {
-    require_write(context)?;
-    let body = Members::of(context.params.body(), policies::DRAFT)?;
-    let changes = check::changes(body)?;
-    let tests = cases::parse(body)?;
-    let base = version(body.text("base_version", INVALID_BASE)?.as_deref(), INVALID_BASE)?;
+/// Checks the content of a new or edited draft. Also returns the result of its validation.
+async fn prepare(context: &Context<'_>, request: DraftRequest) -> Result<(Prepared, Validation), Refusal> {
+    let changes = check::changes(request.changes)?;
+    cases::check(&request.tests)?;
+    let base = version(request.base_version.as_deref(), INVALID_BASE)?;
 
-    let prepared = Prepared::of(context, changes, tests).await?;
+    let prepared = Prepared::of(context, changes, request.tests).await?;
     check_if_match(context, prepared.checked.base.version)?;
     if base.is_some_and(|base| base != prepared.checked.base.version) {
         return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
@@ -212,12 +209,6 @@ async fn from_request(context: &Context<'_>) -> Result<(Prepared, Value), Refusa
     Ok((prepared, validation))
 }
 
-fn respond(status: u16, proposal: &Proposal, review: &Review, validation: &Value) -> ApiResponse {
-    let mut response = validation.clone();
-    if let (Some(response), Value::Object(draft)) =
-        (response.as_object_mut(), review.to_json(Some(proposal), review.is_stored()))
-    {
-        response.extend(draft);
-    }
-    ApiResponse::bare(status, &response)
+fn validated((proposal, review): &(Proposal, Review), validation: &Validation) -> ValidatedDraft {
+    ValidatedDraft::new(review.describe(Some(proposal), review.is_stored()), validation.clone())
 }

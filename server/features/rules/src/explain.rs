@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use keyward_api::explanations::{
     self as api, AclExplanation, AclMatch, DeterminingRule, Explanation, FailedClause, MissingEntry, RemoteRefusal,
 };
-use keyward_api::questions::{self, AccessQuestion};
+use keyward_api::questions::{AccessQuestion, ExplainRequest};
+use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_api::team::Level;
 use keyward_cedar::{Action, NearMiss};
 use keyward_core::audit::denial::{Denial, DenialDetails, Outcome};
@@ -16,20 +17,20 @@ use keyward_core::authorization::resources;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::login::Logins;
 use keyward_core::pipeline::pep::advice;
 use keyward_core::pipeline::{names, subject};
 use keyward_core::request::access::{AccessRequest, DeclaredEmergency};
 use keyward_core::request::consultation::RemoteDenial;
 use keyward_core::request::input;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::tables::policies;
 use keyward_core::tables::resources::Resources;
 use keyward_model::secret_uri::{Form, SecretUri, unescape};
 use keyward_model::text::quoted;
 use keyward_policy::{AclRequest, Destination, Operation, SkipCause, SkippedRule};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::{check_acl, version_name};
 
@@ -40,13 +41,19 @@ const SKIPPED_MAX: usize = 20;
 
 /// `POST /v1/policies/explain`.
 pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let session = context.session()?;
-    let body: AccessQuestion = Members::of(context.params.body(), questions::EXPLAIN)?.read()?;
-    if let Some(id) = &body.decision_id {
-        Members::of(context.params.body(), &["decision_id"])?;
-        return explain_decision(context, id).map(|response| ApiResponse::bare(200, &json!(response)));
-    }
+    let request = context.input(&EXPLAIN_DECISION)?;
+    let explanation = match &request.decision_id {
+        // The id of a denial stands alone.
+        Some(_) if context.params.names().len() > 1 => return Err(Refusal::Problem(Problem::UNKNOWN_FIELD)),
+        Some(id) => explain_decision(context, id)?,
+        None => explain_question(context, &request)?,
+    };
+    respond(&EXPLAIN_DECISION, &explanation)
+}
 
+/// Explains the decision that a request would get.
+fn explain_question(context: &Context<'_>, body: &ExplainRequest) -> Result<Explanation, Refusal> {
+    let session = context.session()?;
     let subject_name = body.subject.as_deref().unwrap_or("self");
     let is_own = subject_name == "self";
     let can_read_rules = reads_rules(context)?;
@@ -55,11 +62,12 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::Denied);
     }
 
-    let uri = uri(context, &body)?;
-    let action = action(context, &body, &uri)?;
+    let asked = body.question();
+    let uri = uri(context, &asked)?;
+    let action = action(context, &asked, &uri)?;
     let purpose = body.purpose.clone().map(input::check_purpose).transpose()?;
     let changes = body.context.clone().unwrap_or_default();
-    let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, &body, &uri, action)? };
+    let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, &asked, &uri, action)? };
     check_folder(context, &uri, &question)?;
     let subject_session = subject::resolve_for(context, subject_name, &question)?;
     let question = on_allowed_route(context, &subject_session, question)?;
@@ -108,7 +116,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         response.decision = "deny".into();
         response.hint = Some(obstacle.to_owned()).into();
         response.other_route = Some(obstacle.into());
-        return Ok(ApiResponse::bare(200, &json!(response)));
+        return Ok(response);
     }
 
     // The reasons could reveal that the secret exists, or its class, so such a caller gets only the decision.
@@ -118,7 +126,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         if remote.is_some() && context.rights()?.acl_for(&question, request)?.allowed {
             name_engine(&mut response, remote.as_ref(), false);
         }
-        return Ok(ApiResponse::bare(200, &json!(response)));
+        return Ok(response);
     }
 
     // Another permit or route helps only if nothing forbids the request.
@@ -161,7 +169,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         response.entry = missing_entry(context, &response, &subject_session, name, &question)?;
     }
 
-    Ok(ApiResponse::bare(200, &json!(response)))
+    Ok(response)
 }
 
 /// Moves a question to a route of its action that the subject's ACL policies allow, if there is one.
@@ -234,10 +242,7 @@ pub(super) fn uri(context: &Context<'_>, body: &AccessQuestion) -> Result<Secret
 /// Parses the URI of a secret or folder in one of the mounts.
 pub(super) fn parse_uri(context: &Context<'_>, body: &AccessQuestion) -> Result<SecretUri, Refusal> {
     const MESSAGE: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
-    let ((Some(text), None) | (None, Some(text))) = (&body.uri, &body.resource) else {
-        return Err(invalid(MESSAGE));
-    };
-
+    let text = body.uri.as_deref().ok_or_else(|| invalid(MESSAGE))?;
     let uri = SecretUri::parse(text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
 
     let tables = context.worker.tables()?;

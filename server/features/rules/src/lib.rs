@@ -22,6 +22,7 @@ mod who_can;
 use std::time::Duration;
 
 use http::header::IF_MATCH;
+use keyward_api::routes::policies as routes;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{PoliciesActivate, PoliciesApprove, PoliciesRead, PoliciesWrite};
 use keyward_core::metrics::RouteFamily;
@@ -66,145 +67,126 @@ pub static API: Engine = Engine {
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "policies.active",
-        pattern: "active",
         handler: Handler::Sync(|context, _| read::active(context)),
-        ..READ
+        ..READ.serving(&routes::GET_ACTIVE_POLICIES)
     },
     Endpoint {
         name: "policies.documents.read",
-        pattern: "documents/*",
         handler: Handler::Sync(read::document),
-        ..READ
+        ..READ.serving(&routes::GET_POLICY_DOCUMENT)
     },
     Endpoint {
         name: "policies.versions",
-        pattern: "versions",
         handler: Handler::Sync(|context, _| read::versions(context)),
-        ..READ
+        ..READ.serving(&routes::LIST_POLICY_VERSIONS)
     },
-    Endpoint { name: "policies.versions.read", pattern: "versions/*", handler: Handler::Sync(read::version), ..READ },
+    Endpoint {
+        name: "policies.versions.read",
+        handler: Handler::Sync(read::version),
+        ..READ.serving(&routes::GET_POLICY_VERSION)
+    },
     Endpoint {
         name: "policies.validate",
-        pattern: "validate",
         scopes: ScopeRule::AnyOf(&[PoliciesRead, PoliciesWrite]),
-        verbs: &[Operation::Update],
         handler: Handler::Async(|context, _| Box::pin(check::validate(context))),
-        ..READ
+        ..READ.serving(&routes::VALIDATE_POLICIES)
     },
     Endpoint {
         name: "policies.explain",
-        pattern: "explain",
-        verbs: &[Operation::Update],
         handler: Handler::Sync(|context, _| explain::explain(context)),
-        ..READ
+        ..READ.serving(&routes::EXPLAIN_DECISION)
     },
     Endpoint {
         name: "policies.who-can",
-        pattern: "who-can",
-        verbs: &[Operation::Update],
         handler: Handler::Async(|context, _| Box::pin(who_can::who_can(context))),
-        ..READ
+        ..READ.serving(&routes::WHO_CAN)
     },
     Endpoint {
         name: "policies.drafts.simulate",
-        pattern: "drafts/*/simulate",
         scopes: ScopeRule::AnyOf(&[PoliciesRead, PoliciesWrite]),
-        verbs: &[Operation::Update],
         handler: Handler::Async(|context, id| Box::pin(replay::simulate(context, id))),
-        ..READ
+        ..READ.serving(&routes::SIMULATE_DRAFT)
     },
     Endpoint {
         name: "policies.drafts",
-        pattern: "drafts",
         handler: Handler::Sync(|context, _| read::drafts(context)),
-        ..READ
+        ..READ.serving(&routes::LIST_DRAFTS)
     },
     Endpoint {
         name: "policies.drafts.create",
-        pattern: "drafts",
         verb: "create",
         handler: Handler::Async(|context, _| Box::pin(draft::create(context))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::CREATE_DRAFT)
     },
-    Endpoint { name: "policies.drafts.read", pattern: "drafts/*", handler: Handler::Sync(read::draft), ..READ },
+    Endpoint { name: "policies.drafts.read", handler: Handler::Sync(read::draft), ..READ.serving(&routes::GET_DRAFT) },
     Endpoint {
         name: "policies.drafts.edit",
-        pattern: "drafts/*",
         verb: "edit",
         handler: Handler::Async(|context, id| Box::pin(draft::edit(context, id))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::EDIT_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.submit",
-        pattern: "drafts/*/submit",
         verb: "submit",
         audit: audit_spec(EventKind::PolicySubmitted, "policy_write"),
         handler: Handler::Async(|context, id| Box::pin(draft::submit(context, id))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::SUBMIT_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.approve",
-        pattern: "drafts/*/approve",
         effect: Effect::Neutral,
         verb: "approve",
         scopes: ScopeRule::AnyOf(&[PoliciesApprove]),
         audit: audit_spec(EventKind::PolicyApproved, "policy_approve"),
         handler: Handler::Async(|context, id| Box::pin(review::answer::approve_route(context, id))),
-        ..WRITE
+        ..WRITE.serving(&routes::APPROVE_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.reject",
-        pattern: "drafts/*/reject",
         effect: Effect::Neutral,
         verb: "reject",
         scopes: ScopeRule::AnyOf(&[PoliciesApprove]),
         audit: audit_spec(EventKind::PolicyRejected, "policy_approve"),
         handler: Handler::Async(|context, id| Box::pin(review::answer::reject_route(context, id))),
-        ..WRITE
+        ..WRITE.serving(&routes::REJECT_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.activate",
-        pattern: "drafts/*/activate",
         effect: Effect::Widens(Safeguard::Review),
         verb: "activate",
         scopes: ScopeRule::AnyOf(&[PoliciesActivate]),
         handler: Handler::Async(|context, id| Box::pin(change::activate(context, id))),
-        ..WRITE
+        ..WRITE.serving(&routes::ACTIVATE_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.withdraw",
-        pattern: "drafts/*/withdraw",
         verb: "withdraw",
         audit: audit_spec(EventKind::PolicyWithdrawn, "policy_write"),
         handler: Handler::Async(|context, id| Box::pin(review::answer::withdraw_route(context, id))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::WITHDRAW_DRAFT)
     },
     Endpoint {
         name: "policies.drafts.shadow",
-        pattern: "drafts/*/shadow",
         verb: "shadow",
         audit: SHADOW_AUDIT,
         handler: Handler::Async(|context, id| Box::pin(shadow::start(context, id))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::START_SHADOW)
     },
     Endpoint {
         name: "policies.drafts.shadow.end",
-        pattern: "drafts/*/shadow",
         verb: "end_shadow",
-        verbs: &[Operation::Delete],
         audit: SHADOW_AUDIT,
         handler: Handler::Async(|context, id| Box::pin(shadow::end(context, id))),
-        ..DRAFT
+        ..DRAFT.serving(&routes::END_SHADOW)
     },
     Endpoint {
         name: "policies.rollback",
-        pattern: "rollback",
         effect: Effect::Widens(Safeguard::Review),
         verb: "rollback",
         scopes: ScopeRule::AnyOf(&[PoliciesActivate]),
         audit: audit_spec(EventKind::PolicyRolledBack, "policy_activate"),
         handler: Handler::Async(|context, _| Box::pin(rollback::roll_back(context))),
-        ..WRITE
+        ..WRITE.serving(&routes::ROLL_BACK_POLICIES)
     },
 ];
 

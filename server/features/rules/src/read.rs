@@ -1,20 +1,23 @@
 //! Read handlers for the active rules, their versions, and drafts.
 
 use http::{HeaderValue, header};
+use keyward_api::policies::{Draft, Drafts, PolicyChange};
 use keyward_api::policy_versions::{
     ActiveDocument, ActivePolicies, ChangedDocument, ListedPolicyVersion, PolicyDocument, PolicyText, PolicyVersion,
     PolicyVersionDetail, PolicyVersionPage,
+};
+use keyward_api::routes::policies::{
+    GET_ACTIVE_POLICIES, GET_DRAFT, GET_POLICY_DOCUMENT, GET_POLICY_VERSION, LIST_DRAFTS, LIST_POLICY_VERSIONS,
 };
 use keyward_approvals::{Applied, Person, diff};
 use keyward_cedar::{Document, Language};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::Query;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::tables::rules::drafts::{Proposal, ProposedChange};
 use keyward_core::tables::rules::rows::{DRAFTS, DocumentChange, Origin, TextLocation, Version};
 use keyward_core::tables::rules::{drafts, rows};
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
 
 use super::review::{Current, REVIEWS, Review};
 use super::{number, require_read, version_name};
@@ -23,7 +26,8 @@ use super::{number, require_read, version_name};
 const PAGE: u64 = 100;
 
 pub(super) fn active(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    check_request(context)?;
+    require_read(context)?;
+    context.input(&GET_ACTIVE_POLICIES)?;
     let tables = context.worker.tables()?;
     let documents = tables.rules.documents.iter().map(|(name, document)| {
         let ids = document.rules.as_ref().map(|rules| rules.ids().map(str::to_owned).collect());
@@ -39,31 +43,29 @@ pub(super) fn active(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let version = version_name(tables.rules.version);
     let shadow = tables.shadow.as_ref().map(|shadow| shadow.draft.clone());
     let body = ActivePolicies { version: version.clone(), documents: documents.collect(), shadow };
-    let mut response = ApiResponse::bare(200, &json!(body));
+    let mut response = respond(&GET_ACTIVE_POLICIES, &body)?;
     response.headers.extend(HeaderValue::try_from(format!("\"{version}\"")).ok().map(|tag| (header::ETAG, tag)));
     Ok(response)
 }
 
 pub(super) fn document(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_request(context)?;
+    require_read(context)?;
+    context.input(&GET_POLICY_DOCUMENT)?;
     let tables = context.worker.tables()?;
     let found = tables.rules.documents.get(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
     let document = rows::text(&mut Applied::of(context.worker)?, &found.location)?.document;
     let version = version_name(found.location.version);
-    Ok(ApiResponse::bare(
-        200,
-        &json!(PolicyDocument { name: document.name.clone(), source: source(document), version }),
-    ))
+    respond(&GET_POLICY_DOCUMENT, &PolicyDocument { name: document.name.clone(), source: source(document), version })
 }
 
 /// Lists versions, newest first.
 pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
-    let query = Query::read(&context.request.query, &["before"])?;
+    let query = context.input(&LIST_POLICY_VERSIONS)?;
 
     let mut row_reader = Applied::of(context.worker)?;
     let newest = rows::head(&mut row_reader)?.version;
-    let last = match query.get("before") {
+    let last = match query.before.as_deref() {
         None => newest,
         Some(name) => {
             let before = number(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
@@ -80,12 +82,13 @@ pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let next = (first > 1).then(|| version_name(first));
-    Ok(ApiResponse::bare(200, &json!(PolicyVersionPage { versions, next })))
+    respond(&LIST_POLICY_VERSIONS, &PolicyVersionPage { versions, next })
 }
 
 /// A version with the texts that it changed.
 pub(super) fn version(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_request(context)?;
+    require_read(context)?;
+    context.input(&GET_POLICY_VERSION)?;
     let mut row_reader = Applied::of(context.worker)?;
     let found = number(name).map(|number| rows::version(&mut row_reader, number)).transpose()?.flatten();
     let version = found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
@@ -104,7 +107,7 @@ pub(super) fn version(context: &Context<'_>, name: &str) -> Result<ApiResponse, 
         });
     }
 
-    Ok(ApiResponse::bare(200, &json!(PolicyVersionDetail { summary: version_summary(&version), changes })))
+    respond(&GET_POLICY_VERSION, &PolicyVersionDetail { summary: version_summary(&version), changes })
 }
 
 fn source(document: Document) -> PolicyText {
@@ -134,7 +137,8 @@ fn version_summary(version: &Version) -> PolicyVersion {
 
 /// Lists the drafts that have not ended, the oldest first.
 pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    check_request(context)?;
+    require_read(context)?;
+    context.input(&LIST_DRAFTS)?;
     let proposals: Vec<Proposal> = rows::records().all(&mut Applied::of(context.worker)?, DRAFTS)?;
     let mut state = Applied::of(context.worker)?;
     let active = context.worker.tables()?.rules.version;
@@ -144,23 +148,24 @@ pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         let review = REVIEWS.get(&mut state, &proposal.id)?.unwrap_or_else(|| Review::new(proposal));
         drafts.push(describe(context, review.settle(context.worker, &mut state, active)?.review, Some(proposal))?);
     }
-    Ok(ApiResponse::bare(200, &json!({ "drafts": drafts })))
+    respond(&LIST_DRAFTS, &Drafts { drafts })
 }
 
 pub(super) fn draft(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    check_request(context)?;
+    require_read(context)?;
+    context.input(&GET_DRAFT)?;
     let review = Current::read(context, id)?.review;
     let found = if review.state.is_open() { Some(proposal(context, id)?) } else { None };
-    Ok(ApiResponse::bare(200, &describe(context, review, found.as_ref())?))
+    respond(&GET_DRAFT, &describe(context, review, found.as_ref())?)
 }
 
-fn describe(context: &Context<'_>, mut review: Review, proposal: Option<&Proposal>) -> Result<Value, Refusal> {
+fn describe(context: &Context<'_>, mut review: Review, proposal: Option<&Proposal>) -> Result<Draft, Refusal> {
     // The draft may have been edited between the reads of its two rows. The hash must be that of the text shown.
     if let Some(proposal) = proposal {
         review.content.sha256 = review.content.hash(proposal);
     }
     let is_own = review.is_stored() && review.has_author(&mut Applied::of(context.worker)?, &Person::of(context)?)?;
-    Ok(review.to_json(proposal, is_own))
+    Ok(review.describe(proposal, is_own))
 }
 
 /// The draft with this id, unless it has ended.
@@ -169,10 +174,17 @@ pub(super) fn proposal(context: &Context<'_>, id: &str) -> Result<Proposal, Refu
 }
 
 /// A change of a draft in the request format.
-pub(super) fn change(wanted: &ProposedChange) -> Value {
+pub(super) fn change(wanted: &ProposedChange) -> PolicyChange {
     match wanted {
-        ProposedChange::Write(document) => json!(document),
-        ProposedChange::Remove(name) => json!({ "name": name, "remove": true }),
+        ProposedChange::Write(document) => PolicyChange {
+            name: document.name.clone(),
+            text: Some(document.text.clone()),
+            language: Some(language_name(document.language)),
+            remove: None,
+        },
+        ProposedChange::Remove(name) => {
+            PolicyChange { name: name.clone(), remove: Some(true), ..PolicyChange::default() }
+        }
     }
 }
 
@@ -180,11 +192,6 @@ pub(super) fn change(wanted: &ProposedChange) -> Value {
 pub(super) fn changed_lines(before: &str, after: &str) -> String {
     let [before, after] = [before, after].map(|text| text.replace("\r\n", "\n").replace('\r', "\n"));
     diff::lines(&before, &after)
-}
-
-fn check_request(context: &Context<'_>) -> Result<(), Refusal> {
-    require_read(context)?;
-    Query::read(&context.request.query, &[]).map(drop)
 }
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_api::Null;
 use keyward_api::approvals::Detail;
 use keyward_api::policy_steps::ReplayRequest;
 use keyward_api::replay::Replay;
+use keyward_api::routes::policies::SIMULATE_DRAFT;
 use keyward_approvals::approver;
 use keyward_cedar::{Dependencies, Principal};
 use keyward_core::audit::denial::Outcome;
@@ -21,8 +21,9 @@ use keyward_core::authorization::rights::Rights;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::request::access::AccessRequest;
-use keyward_core::request::input::{invalid, message};
+use keyward_core::request::input::invalid;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
@@ -34,7 +35,6 @@ use keyward_model::{TimeBudget, Timestamp};
 use keyward_policy::{Acl, Verdict};
 use keyward_usage::decisions::{self, DAYS_KEPT, Hour, Inputs};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 use tokio::task::yield_now;
 
 use self::counted::{Access, acl_today};
@@ -74,14 +74,14 @@ struct Pair<'a> {
 pub(super) async fn simulate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     const MESSAGE: &str = "`days` must be a number from 1 to 7";
     require_right(context, id)?;
-    let ReplayRequest { days } = message(context.params.body(), Null::Invalid)?;
+    let ReplayRequest { days } = context.input(&SIMULATE_DRAFT)?;
     let days = days.unwrap_or(DAYS_KEPT);
     if !(1..=DAYS_KEPT).contains(&days) {
         return Err(invalid(MESSAGE));
     }
 
     let replay = of_changes(context, read::proposal(context, id)?.changes, days).await?;
-    Ok(ApiResponse::bare(200, &json!(replay)))
+    respond(&SIMULATE_DRAFT, &replay)
 }
 
 /// Checks that the caller may read rules, or may approve this draft.

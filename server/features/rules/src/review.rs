@@ -341,7 +341,7 @@ impl Review {
     }
 
     /// The draft as the rules API shows it. An ended one has no `proposal`.
-    pub(super) fn to_json(&self, proposal: Option<&Proposal>, is_own: bool) -> Value {
+    pub(super) fn describe(&self, proposal: Option<&Proposal>, is_own: bool) -> api::Draft {
         let changes = proposal.iter().flat_map(|proposal| &proposal.changes).map(read::change).collect();
         let by = self.authors.first().map(|author| &author.name).or(proposal.map(|proposal| &proposal.by));
         let rejection = self.rejection.as_ref().map(|it| DraftRejection {
@@ -355,7 +355,7 @@ impl Review {
             Return::Expired => "expired".into(),
         });
 
-        let draft = api::Draft {
+        api::Draft {
             id: self.id.clone(),
             base_version: version_name(self.content.base_version),
             created: self.created.rfc3339(),
@@ -372,8 +372,7 @@ impl Review {
             rejection,
             returned,
             version: self.version.map(version_name),
-        };
-        json!(draft)
+        }
     }
 }
 

@@ -5,13 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_api::Null;
-use keyward_api::policy_steps::{ActivatedVersion, PolicyRollbackRequest};
+use keyward_api::routes::policies::ROLL_BACK_POLICIES;
 use keyward_approvals::{Settings, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
-use keyward_core::request::input::message;
 use keyward_core::rows::Applied;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::rules::change::{self, Edit, VersionInfo};
@@ -22,7 +21,6 @@ use keyward_model::event::EventKind;
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::change::{activated, apply, prepare};
 use super::check::CheckedChange;
@@ -34,7 +32,7 @@ use super::{caller_name, check_if_match, reason, require_write, version, version
 /// `POST /v1/policies/rollback`.
 pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let request: PolicyRollbackRequest = message(context.params.body(), Null::Invalid)?;
+    let request = context.input(&ROLL_BACK_POLICIES)?;
     let reason = reason(request.reason)?;
     let to = version(request.to.as_deref(), "`to` must be a policy version, like \"pv_3\"")?;
 
@@ -102,7 +100,7 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
         enqueue(draft, &notification)?;
         Ok(response)
     };
-    context.write_with_response(decide, |response: ActivatedVersion| Ok(ApiResponse::bare(200, &json!(response)))).await
+    context.write_with_response(decide, |response| respond(&ROLL_BACK_POLICIES, &response)).await
 }
 
 /// The version before the last change of rules. Consecutive rollbacks go further back, rather than undoing each other.
@@ -207,7 +205,7 @@ async fn draft_instead(
     }
 
     if changes.is_empty() {
-        return Ok(ApiResponse::bare(200, &json!(activated(base.version))));
+        return respond(&ROLL_BACK_POLICIES, &activated(base.version));
     }
 
     let prepared = Prepared::of(context, changes, Vec::new()).await?;

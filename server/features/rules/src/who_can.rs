@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
-use keyward_api::questions::{self, AccessQuestion};
+use keyward_api::questions::WhoCanRequest;
+use keyward_api::routes::policies::WHO_CAN;
 use keyward_auth::external::issuers;
 use keyward_cedar::{Action, ID_PREFIX, Name, RuleScope};
 use keyward_core::authorization::decision::assessment::Assessment;
@@ -18,18 +19,17 @@ use keyward_core::identity::subjects::rows;
 use keyward_core::identity::token::groups::{TokenGroup, TokenGroups};
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Directory, Member, Party};
 use keyward_core::pipeline::subject;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::request::input;
-use keyward_core::request::input::Members;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_model::Id;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use self::decisions::Decisions;
@@ -79,11 +79,12 @@ struct LoginAccount<'a> {
 pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
     let worker = context.worker;
-    let body: AccessQuestion = Members::of(context.params.body(), questions::WHO_CAN)?.read()?;
-    let uri = uri(context, &body)?;
-    let action = action(context, &body, &uri)?;
+    let body = context.input(&WHO_CAN)?;
+    let asked = body.question();
+    let uri = uri(context, &asked)?;
+    let action = action(context, &asked, &uri)?;
     let purpose = body.purpose.clone().map(input::check_purpose).transpose()?;
-    let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, &body, &uri, action)? };
+    let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, &asked, &uri, action)? };
     check_folder(context, &uri, &question)?;
     let limit = page_size(&body)?;
 
@@ -114,14 +115,14 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusa
     }
 
     search.rules(rules, action, purpose.as_deref()).await?;
-    Ok(ApiResponse::bare(200, &search.into_json()))
+    respond(&WHO_CAN, &search.into_page())
 }
 
-fn page_size(body: &AccessQuestion) -> Result<usize, Refusal> {
+fn page_size(body: &WhoCanRequest) -> Result<usize, Refusal> {
     match body.limit {
         Some(limit @ 1..=PAGE) => Ok(limit),
         Some(_) => Err(input::invalid("`limit` must be a number from 1 to 1000")),
-        None if body.all == Some(Value::Bool(true)) => Ok(LARGE_PAGE),
+        None if body.all == Some(true) => Ok(LARGE_PAGE),
         None => Ok(PAGE),
     }
 }
@@ -432,13 +433,13 @@ impl Search<'_> {
         }
     }
 
-    fn into_json(mut self) -> Value {
+    fn into_page(mut self) -> WhoCanPage {
         let mut next = None;
         if self.lines.len() > self.limit {
             self.lines.pop_last();
             next = self.lines.last_key_value().map(|(key, _)| key.clone());
         }
-        json!(WhoCanPage { who: self.lines.into_values().map(|line| json!(line)).collect(), next })
+        WhoCanPage { who: self.lines.into_values().collect(), next }
     }
 }
 

@@ -4,23 +4,23 @@
 //! too few independent approvers. They are never turned on beside a root token.
 //! Loosening needs an approval itself, unless the holders of a seal's keys do it.
 
-use keyward_api::approvals::Config;
+use keyward_api::approvals::{Config, ConfigChange};
+use keyward_api::routes::approvals::{GET_APPROVAL_SETTINGS, SET_APPROVAL_SETTINGS};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_model::Timestamp;
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use sha2::{Digest, Sha256};
 
 use crate::administration::{NOTES, Note};
 use crate::changes::{self, Change};
-use crate::inbox::respond;
 use crate::kind::installed;
 use crate::person::Person;
 use crate::root_tokens;
@@ -31,26 +31,16 @@ const OBJECT: &str = "approval settings";
 
 pub(crate) const READ: Endpoint = Endpoint {
     name: "sys.approvals.config.read",
-    pattern: "approvals/config",
     audit: AuditSpec::system(OBJECT),
     handler: Handler::Async(|context, _| Box::pin(read(context))),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&GET_APPROVAL_SETTINGS)
 };
 pub(crate) const WRITE: Endpoint = Endpoint {
     name: "sys.approvals.config.write",
     effect: Effect::Widens(Safeguard::Approval),
-    pattern: READ.pattern,
     audit: AuditSpec::config(OBJECT),
-    fields: &[
-        Field::int("approvals"),
-        Field::bool("require_mfa"),
-        Field::bool("memberships"),
-        Field::text("break_glass_approvers"),
-        Field::bool("force"),
-        Field::NO_OTHERS,
-    ],
     handler: Handler::Async(|context, _| Box::pin(write(context))),
-    ..Endpoint::WRITE
+    ..Endpoint::WRITE.serving(&SET_APPROVAL_SETTINGS)
 };
 
 /// `keyward doctor` reports the warning and the `obstacles`.
@@ -60,7 +50,8 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         obstacles.extend(find(context).await?);
     }
 
-    let mut response = respond(&Config { obstacles, ..describe(&Settings::of(context.worker)?) })?;
+    let mut response =
+        respond(&GET_APPROVAL_SETTINGS, &Config { obstacles, ..describe(&Settings::of(context.worker)?) })?;
     if let Some(warning) = present_shortage(context.worker).await? {
         response.warn(warning);
     }
@@ -68,16 +59,11 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let params = context.params;
-    let approvals = match params.int("approvals")?.map(u32::try_from) {
-        Some(Ok(count)) if count <= APPROVALS_MAX => Some(count),
-        Some(_) => return Err(Refusal::malformed(format!("`approvals` must be from 0 to {APPROVALS_MAX}"))),
-        None => None,
-    };
-    let require_mfa = params.bool("require_mfa")?;
-    let is_forced = params.flag("force")?;
-    let memberships = params.bool("memberships")?;
-    let group = params.string("break_glass_approvers")?;
+    let ConfigChange { approvals, require_mfa, memberships, break_glass_approvers: group, force: is_forced } =
+        context.input(&SET_APPROVAL_SETTINGS)?;
+    if approvals > Some(APPROVALS_MAX) {
+        return Err(Refusal::malformed(format!("`approvals` must be from 0 to {APPROVALS_MAX}")));
+    }
     let group = group.map(|name| Some(name.trim().to_owned()).filter(|name| !name.is_empty()));
 
     let mut shortage = match approvals {
@@ -131,7 +117,7 @@ async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     };
 
     let render = |after: Settings| {
-        let mut response = respond(&describe(&after))?;
+        let mut response = respond(&SET_APPROVAL_SETTINGS, &describe(&after))?;
         shortage.iter().for_each(|shortage| response.warn(shortage.clone()));
         for note in ending.iter().filter(|note| note.is_accepted) {
             response.warn(format!(

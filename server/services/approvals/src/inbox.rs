@@ -8,15 +8,18 @@ mod scopes;
 use std::cmp::Reverse;
 
 use keyward_api::approvals::{Answer, Detail, Request, RequestPage};
+use keyward_api::route::Route;
+use keyward_api::routes::approvals::{
+    APPROVE_REQUEST, GET_INBOX_REQUEST, LIST_INBOX, REJECT_REQUEST, WITHDRAW_REQUEST,
+};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, ScopeRule};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde::Serialize;
 
 use self::scopes::Step;
 use crate::kind::{self, Kind, REASON_CHARS_MAX};
@@ -30,53 +33,38 @@ const PAGE_REQUESTS_MAX: usize = 200;
 pub static ENDPOINTS: &[Endpoint] = &[
     config::READ,
     config::WRITE,
-    Endpoint {
-        name: "sys.approvals.list",
-        pattern: "approvals",
-        fields: &[Field::bool("all"), Field::text("kind"), Field::text("after"), Field::int("limit"), Field::NO_OTHERS],
-        handler: Handler::Sync(list),
-        ..READ
-    },
+    Endpoint { name: "sys.approvals.list", handler: Handler::Sync(list), ..READ.serving(&LIST_INBOX) },
     Endpoint {
         name: "sys.approvals.read",
-        pattern: "approvals/*",
-        fields: &[Field::NO_OTHERS],
         handler: Handler::Async(|context, id| Box::pin(show(context, id))),
-        ..READ
+        ..READ.serving(&GET_INBOX_REQUEST)
     },
     Endpoint {
         name: "sys.approvals.approve",
-        pattern: "approvals/*/approve",
         effect: Effect::Neutral,
         verb: "approve",
         scopes: ScopeRule::Open,
-        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(approve(context, id))),
-        ..answers(EventKind::ApprovalGiven)
+        ..answers(EventKind::ApprovalGiven).serving(&APPROVE_REQUEST)
     },
     Endpoint {
         name: "sys.approvals.reject",
-        pattern: "approvals/*/reject",
         effect: Effect::Neutral,
         verb: "reject",
         scopes: ScopeRule::Open,
-        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(reject(context, id))),
-        ..answers(EventKind::ApprovalRejected)
+        ..answers(EventKind::ApprovalRejected).serving(&REJECT_REQUEST)
     },
     Endpoint {
         name: "sys.approvals.withdraw",
-        pattern: "approvals/*/withdraw",
         effect: Effect::Neutral,
         verb: "withdraw",
         scopes: ScopeRule::Open,
-        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(withdraw(context, id))),
-        ..answers(EventKind::ApprovalWithdrawn)
+        ..answers(EventKind::ApprovalWithdrawn).serving(&WITHDRAW_REQUEST)
     },
 ];
 
-const ANSWER: &[Field] = &[Field::text("sha256"), Field::text("reason"), Field::NO_OTHERS];
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::Open,
     guard: Guard::Authenticated,
@@ -122,22 +110,22 @@ pub fn backlog(worker: &Worker) -> Result<Backlog, Refusal> {
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     admit(context)?;
-    let params = context.params;
+    let query = context.input(&LIST_INBOX)?;
     let kinds = kind::installed(&context.worker.app);
-    let all = params.flag("all")?;
-    let wanted = params.string("kind")?.filter(|name| !name.is_empty());
+    let all = query.all == Some(true);
+    let wanted = query.kind.filter(|name| !name.is_empty());
     let is_wanted = |kind: &&&Kind| wanted.as_deref().is_none_or(|name| name.replace('-', "_") == kind.name);
     if wanted.is_some() && !kinds.iter().any(|kind| is_wanted(&kind)) {
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         return Err(Refusal::malformed(format!("`kind` must be one of [{}]", names.join(", "))));
     }
 
-    let limit = match params.int("limit")?.map(usize::try_from) {
-        Some(Ok(limit @ 1..=PAGE_REQUESTS_MAX)) => limit,
+    let limit = match query.limit {
+        Some(limit @ 1..=PAGE_REQUESTS_MAX) => limit,
         Some(_) => return Err(Refusal::malformed(format!("`limit` must be from 1 to {PAGE_REQUESTS_MAX}"))),
         None => PAGE_REQUESTS_MAX,
     };
-    let after = params.string("after")?.filter(|after| !after.is_empty());
+    let after = query.after.filter(|after| !after.is_empty());
 
     let mut requests = Vec::new();
     let held = context.rights()?.scopes();
@@ -153,7 +141,7 @@ fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     requests.iter_mut().for_each(|request| request.diff.clear());
 
     let next = if has_more { requests.last().map(position) } else { None };
-    respond(&RequestPage { next, requests })
+    respond(&LIST_INBOX, &RequestPage { next, requests })
 }
 
 /// A text that sorts as the requests were made.
@@ -169,35 +157,35 @@ async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     if is_waiting && matches!(request.kind.as_str(), "change" | "draft") {
         request.details.extend(present_shortage(context.worker).await?.map(|text| Detail::new("warning", text)));
     }
-    respond(&request)
+    respond(&GET_INBOX_REQUEST, &request)
 }
 
 async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let answer = answer(context)?;
+    let answer = answer(context, &APPROVE_REQUEST)?;
     if answer.sha256.is_empty() {
         return Err(Refusal::malformed("`sha256` is missing: give the value that the request was shown with"));
     }
     context.worker.check_may_administer(context.session()?)?;
-    respond(&(kind_of(context, id, Step::Answer)?.approve)(context, id, &answer).await?)
+    respond(&APPROVE_REQUEST, &(kind_of(context, id, Step::Answer)?.approve)(context, id, &answer).await?)
 }
 
 async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let answer = answer(context)?;
+    let answer = answer(context, &REJECT_REQUEST)?;
     if answer.reason.is_empty() {
         return Err(Refusal::Described(Problem::REASON_REQUIRED, "a rejection needs a `reason`".into()));
     }
-    respond(&(kind_of(context, id, Step::Answer)?.reject)(context, id, &answer).await?)
+    respond(&REJECT_REQUEST, &(kind_of(context, id, Step::Answer)?.reject)(context, id, &answer).await?)
 }
 
 async fn withdraw(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let answer = answer(context)?;
-    respond(&(kind_of(context, id, Step::Withdraw)?.withdraw)(context, id, &answer).await?)
+    let answer = answer(context, &WITHDRAW_REQUEST)?;
+    respond(&WITHDRAW_REQUEST, &(kind_of(context, id, Step::Withdraw)?.withdraw)(context, id, &answer).await?)
 }
 
-fn answer(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn answer(context: &Context<'_>, route: &Route<Answer, Request, 1>) -> Result<Answer, Refusal> {
     admit(context)?;
-    let text = |name| context.params.text(name).map(|text| text.trim().to_owned());
-    let answer = Answer { sha256: text("sha256")?.to_ascii_lowercase(), reason: text("reason")? };
+    let given = context.input(route)?;
+    let answer = Answer { sha256: given.sha256.trim().to_ascii_lowercase(), reason: given.reason.trim().to_owned() };
     if !answer.sha256.is_empty() && hex::decode_to_slice(&answer.sha256, &mut [0; 32]).is_err() {
         return Err(Refusal::malformed("`sha256` must be 64 hexadecimal digits"));
     }
@@ -228,8 +216,4 @@ fn kind_of(context: &Context<'_>, id: &str, step: Step) -> Result<&'static Kind,
     context.update_audit(|audit| kind::set_audit_id(audit, id));
     context.worker.check_scope(context.session()?, context.request, scopes::needed(found, step), None)?;
     Ok(found)
-}
-
-pub(crate) fn respond(data: &impl Serialize) -> Result<ApiResponse, Refusal> {
-    serde_json::to_vec(data).map(ApiResponse::json).map_err(Refusal::internal)
 }

@@ -4,16 +4,17 @@
 use std::collections::{BTreeMap, HashMap};
 
 use keyward_api::policies::AclWarnings;
+use keyward_api::routes::policies::LINT_ACL_POLICY;
 use keyward_cedar::Action;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Engine};
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::MountTable;
 use keyward_policy::{Capabilities, Operation, Policy, overlap};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// Most warnings about one policy.
 const WARNINGS_MAX: usize = 20;
@@ -26,10 +27,10 @@ pub(super) fn preview(context: &Context<'_>, name: &str) -> Result<ApiResponse, 
     if !context.rights()?.allows(Operation::Update, &format!("sys/policies/acl/{name}")) {
         return Err(Refusal::Denied);
     }
-    let text = context.params.string("policy")?.ok_or(Refusal::malformed("'policy' parameter not supplied"))?;
+    let text = context.input(&LINT_ACL_POLICY)?.policy;
     let policy = keyward_policy::parse_strict(&super::text::decoded(&text)?);
     let policy = policy.map_err(|error| Refusal::malformed(error.to_string()))?;
-    Ok(ApiResponse::data(&json!(AclWarnings { warnings: warnings(context, name, &policy)? })))
+    respond(&LINT_ACL_POLICY, &AclWarnings { warnings: warnings(context, name, &policy)? })
 }
 
 /// The warnings about a new text of the policy `name`.

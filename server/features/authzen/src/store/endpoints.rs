@@ -1,18 +1,21 @@
 //! `sys/authz/store`: the profile and the documents.
 
+use keyward_api::authzen::{AuthzenContent, AuthzenDocument, AuthzenStore};
+use keyward_api::routes::authzen::{
+    DELETE_AUTHZEN_DOCUMENT, GET_AUTHZEN_DOCUMENT, GET_AUTHZEN_STORE, SET_AUTHZEN_PROFILE, WRITE_AUTHZEN_DOCUMENT,
+};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::rows::encode;
 use keyward_model::Table;
-use keyward_policy::Operation;
 use keyward_state::{Columns, Draft};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::{
@@ -28,59 +31,53 @@ const WRITE: Endpoint = Endpoint { audit: AuditSpec::config(OBJECT), ..Endpoint:
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.authzen.read",
-        pattern: "authz/store",
         handler: Handler::Sync(|context, _| describe(context)),
-        ..READ
+        ..READ.serving(&GET_AUTHZEN_STORE)
     },
     Endpoint {
         name: "sys.authzen.write",
-        pattern: "authz/store",
-        fields: &[Field::text("profile").checked_by_handler()],
         effect: Effect::Widens(Safeguard::Approval),
         handler: Handler::Async(|context, _| Box::pin(set_profile(context))),
-        ..WRITE
+        ..WRITE.serving(&SET_AUTHZEN_PROFILE)
     },
-    Endpoint { name: "sys.authzen.document.read", pattern: "authz/store/**", handler: Handler::Sync(read), ..READ },
+    Endpoint { name: "sys.authzen.document.read", handler: Handler::Sync(read), ..READ.serving(&GET_AUTHZEN_DOCUMENT) },
     Endpoint {
         name: "sys.authzen.document.write",
-        pattern: "authz/store/**",
-        fields: &[Field::text("policy").checked_by_handler(), Field::objects("entities")],
         effect: Effect::Widens(Safeguard::Approval),
         handler: Handler::Async(|context, path| Box::pin(write(context, path))),
-        ..WRITE
+        ..WRITE.serving(&WRITE_AUTHZEN_DOCUMENT)
     },
     Endpoint {
         name: "sys.authzen.document.delete",
-        pattern: "authz/store/**",
         effect: Effect::Widens(Safeguard::Approval),
-        verbs: &[Operation::Delete],
         handler: Handler::Async(|context, path| Box::pin(delete(context, path))),
-        ..WRITE
+        ..WRITE.serving(&DELETE_AUTHZEN_DOCUMENT)
     },
 ];
 
 fn describe(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Contents { settings, documents } = Contents::load(context.worker)?;
-    let names = |kind| documents.iter().filter(|it| it.kind == kind).map(|it| &it.name).collect::<Vec<_>>();
-    Ok(ApiResponse::data(&json!({
-        "profile": settings.profile,
-        "policy_version": format!("pv_{}", settings.version),
-        "policies": names(Kind::Policies),
-        "entities": names(Kind::Entities),
-    })))
+    let names = |kind| documents.iter().filter(|it| it.kind == kind).map(|it| it.name.clone()).collect();
+    let store = AuthzenStore {
+        profile: settings.profile.name().into(),
+        policy_version: format!("pv_{}", settings.version),
+        policies: names(Kind::Policies),
+        entities: names(Kind::Entities),
+    };
+    respond(&GET_AUTHZEN_STORE, &store)
 }
 
 async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_sudo(context)?;
-    let profile = only_parameter(context, "profile")?;
-    let profile: Profile =
-        serde_json::from_value(profile).map_err(|_| Refusal::malformed("profile must be keyward or generic"))?;
+    let name = context.input(&SET_AUTHZEN_PROFILE)?.profile;
+    let profile = [Profile::Keyward, Profile::Generic].into_iter().find(|profile| profile.name() == name);
+    let profile = profile.ok_or_else(|| Refusal::malformed("profile must be keyward or generic"))?;
     let decide = |draft: &mut Draft<'_>| {
         let before = settings(draft)?;
         if before.profile == profile {
             return Ok(());
         }
-        let summary = format!("set the profile of the AuthZEN store to {}", json!(profile));
+        let summary = format!("set the profile of the AuthZEN store to \"{name}\"");
         // The approval is for the documents that are then in force.
         let change = Change::new(OBJECT, summary).bound_to(&before.version.to_be_bytes());
         changes::gate(draft, context.authorizer()?, &change)?;
@@ -92,21 +89,21 @@ async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let (kind, name) = locate(path)?;
     let document = DOCUMENTS.find(context.worker, &kind.key(&*context.keys()?, name))?.ok_or(Refusal::Absent)?;
-    let content = match kind {
-        Kind::Policies => Value::from(document.text),
-        Kind::Entities => serde_json::from_str(&document.text).map_err(|error| Refusal::damaged(OBJECT, error))?,
-    };
-    Ok(ApiResponse::data(&json!({ "name": name, parameter(kind): content })))
+    let mut shown = AuthzenDocument { name: name.to_owned(), ..AuthzenDocument::default() };
+    match kind {
+        Kind::Policies => shown.policy = Some(document.text),
+        Kind::Entities => {
+            shown.entities =
+                Some(serde_json::from_str(&document.text).map_err(|error| Refusal::damaged(OBJECT, error))?);
+        }
+    }
+    respond(&GET_AUTHZEN_DOCUMENT, &shown)
 }
 
 async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     require_sudo(context)?;
     let (kind, name) = locate(path)?;
-    let text = match (only_parameter(context, parameter(kind))?, kind) {
-        (Value::String(text), _) => keyward_cedar::with_line_feeds(&text),
-        (list @ Value::Array(_), Kind::Entities) => list.to_string(),
-        _ => return Err(Refusal::malformed("policy must be a Cedar text, and entities a list")),
-    };
+    let text = given_text(context, kind)?;
     if text.len() > STORE_DOCUMENT_BYTES_MAX {
         return Err(too_large());
     }
@@ -190,15 +187,23 @@ const fn parameter(kind: Kind) -> &'static str {
     }
 }
 
-fn only_parameter(context: &Context<'_>, name: &str) -> Result<Value, Refusal> {
+fn given_text(context: &Context<'_>, kind: Kind) -> Result<String, Refusal> {
     // An escaped character has up to six bytes.
     if context.request.body.len() > 8 * STORE_DOCUMENT_BYTES_MAX {
         return Err(too_large());
     }
-    let body = context.body_text().and_then(|text| serde_json::from_str::<Value>(&text).ok());
-    let body = body.filter(|body| body.as_object().is_some_and(|members| members.len() == 1));
-    let value = body.and_then(|mut body| body.get_mut(name).map(Value::take));
-    value.ok_or_else(|| Refusal::malformed(format!("give the parameter {name}, and no other")))
+
+    match (context.input(&WRITE_AUTHZEN_DOCUMENT), kind) {
+        (Ok(AuthzenContent { policy: Some(text), entities: None }), Kind::Policies)
+        | (Ok(AuthzenContent { policy: None, entities: Some(Value::String(text)) }), Kind::Entities) => {
+            Ok(keyward_cedar::with_line_feeds(&text))
+        }
+        (Ok(AuthzenContent { policy: None, entities: Some(list @ Value::Array(_)) }), Kind::Entities) => {
+            Ok(list.to_string())
+        }
+        (_, Kind::Policies) => Err(Refusal::malformed("give the parameter policy as a Cedar text, and no other")),
+        (_, Kind::Entities) => Err(Refusal::malformed("give the parameter entities as a list, and no other")),
+    }
 }
 
 fn too_large() -> Refusal {

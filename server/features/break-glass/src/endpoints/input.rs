@@ -1,11 +1,11 @@
 //! Parses the requests about emergency accesses.
 
-use keyward_api::Null;
-use keyward_api::break_glass::{Request, SECRETS_MAX, TicketReference};
+use keyward_api::break_glass::{EmergencyQuery, Request, SECRETS_MAX, TicketParts, TicketReference};
+use keyward_api::route::Route;
 use keyward_cedar::Action;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, Query, invalid, message};
+use keyward_core::request::input::invalid;
 use keyward_model::SecretUri;
 use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{ARN_PREFIX, Form};
@@ -17,13 +17,17 @@ use crate::request::EmergencyInput;
 use crate::viewer::Filter;
 
 /// Reads a body, and requires an empty query.
-pub(super) fn body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
-    Query::read(&context.request.query, &[])?;
-    message(context.params.body(), Null::Absent)
+pub(super) fn body<In: DeserializeOwned, Out, const N: usize>(
+    context: &Context<'_>,
+    route: &Route<In, Out, N>,
+) -> Result<In, Refusal> {
+    if !context.request.query.is_empty() {
+        return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
+    }
+    context.input(route)
 }
 
-pub(super) fn request(context: &Context<'_>) -> Result<EmergencyInput, Refusal> {
-    let request: Request = body(context)?;
+pub(super) fn request(context: &Context<'_>, request: Request) -> Result<EmergencyInput, Refusal> {
     let names = match (request.uri, request.uris.len()) {
         (Some(uri), 0) => vec![uri],
         (None, 1..=SECRETS_MAX) => request.uris,
@@ -31,20 +35,10 @@ pub(super) fn request(context: &Context<'_>) -> Result<EmergencyInput, Refusal> 
     };
     let uris = names.iter().map(|name| uri(context, name)).collect::<Result<_, _>>()?;
 
-    // An untagged enum cannot report an unknown member, and reads a fraction as an object without members.
-    if let Some(ticket) = context.params.body().and_then(|body| body.raw().get("ticket")) {
-        if ticket.kind() == Kind::Number {
-            return Err(invalid("`ticket` must be a string, or an object with `id` and `url`"));
-        }
-        if ticket.kind() == Kind::Object {
-            Members::within(ticket, &["id", "url"])?;
-        }
-    }
-
     let ticket_alias = request.ticket_alias.map(TicketReference::Text);
     let tickets = match either(request.ticket, ticket_alias, "give `ticket` or `ticketUrl`, not both")? {
         Some(TicketReference::Text(text)) => vec![text],
-        Some(TicketReference::Parts { id, url }) => url.into_iter().chain(id).collect(),
+        Some(TicketReference::Parts(TicketParts { id, url })) => url.into_iter().chain(id).collect(),
         None => Vec::new(),
     };
 
@@ -62,12 +56,10 @@ pub(super) fn comment(comment: Option<String>, reason: Option<String>) -> Result
     Ok(either(comment, reason, "give `comment` or `reason`, not both")?.unwrap_or_default())
 }
 
-pub(super) fn filter(query: &str) -> Result<Filter, Refusal> {
-    let query = Query::read(query, &["open", "own", "after"])?;
-    let flag = |name| query.get(name).map_or(Ok(false), str::parse);
-    let flag = |name| flag(name).map_err(|_| invalid("`open` and `own` must be true or false"));
-    let after = query.get("after").map(|text| Ulid::parse(text).ok_or(invalid("`after` must be the `next` of a page")));
-    Ok(Filter { is_open: flag("open")?, is_own: flag("own")?, after: after.transpose()? })
+pub(super) fn filter(query: &EmergencyQuery) -> Result<Filter, Refusal> {
+    let cursor = |text| Ulid::parse(text).ok_or(invalid("`after` must be the `next` of a page"));
+    let after = query.after.as_deref().map(cursor).transpose()?;
+    Ok(Filter { is_open: query.open == Some(true), is_own: query.own == Some(true), after })
 }
 
 /// The first secret of a request or a read, for the audit record of a caller without a valid token.

@@ -1,12 +1,11 @@
 //! Approves, rejects and withdraws drafts, for the rules API and the inbox alike.
 
-use keyward_api::Null;
 use keyward_api::approvals::Answer;
-use keyward_api::policy_steps::{DraftApprovalRequest, DraftRejectionRequest};
+use keyward_api::routes::policies::{APPROVE_DRAFT, REJECT_DRAFT, WITHDRAW_DRAFT};
 use keyward_approvals::{Applied, Approval, Person, State, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, message};
+use keyward_core::pipeline::declared::respond;
 use keyward_model::event::EventKind;
 use keyward_notifications::enqueue;
 use keyward_state::Draft;
@@ -20,33 +19,33 @@ use crate::{reason, require_write};
 pub(crate) async fn approve_route(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     approver::require_right(context, approver::CHANGES_PATH)?;
     context.worker.check_may_administer(context.session()?)?;
-    let request: DraftApprovalRequest = message(context.params.body(), Null::Invalid)?;
+    let request = context.input(&APPROVE_DRAFT)?;
     let answer = Answer { sha256: request.sha256, reason: reason(request.reason)?.unwrap_or_default() };
 
     let person = check_approver(context, &Current::read(context, id)?, Some(&answer.sha256))?;
     let decide = |draft: &mut Draft<'_>| approve(context, draft, id, &person, &answer);
-    context.write_with_response(decide, |review| Ok(ApiResponse::bare(200, &review.to_json(None, false)))).await
+    context.write_with_response(decide, |review| respond(&APPROVE_DRAFT, &review.describe(None, false))).await
 }
 
 /// `POST /v1/policies/drafts/{id}/reject`.
 pub(crate) async fn reject_route(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     approver::require_right(context, approver::CHANGES_PATH)?;
-    let request: DraftRejectionRequest = message(context.params.body(), Null::Invalid)?;
+    let request = context.input(&REJECT_DRAFT)?;
     let given = reason(request.reason)?.filter(|text| !text.trim().is_empty());
     let given = given.ok_or(Refusal::explained(Problem::REASON_REQUIRED, "a rejection needs a `reason`"))?;
 
     let person = Person::of(context)?;
     let decide = |draft: &mut Draft<'_>| reject(context, draft, id, &person, &given);
-    context.write_with_response(decide, |review| Ok(ApiResponse::bare(200, &review.to_json(None, false)))).await
+    context.write_with_response(decide, |review| respond(&REJECT_DRAFT, &review.describe(None, false))).await
 }
 
 /// `POST /v1/policies/drafts/{id}/withdraw`.
 pub(crate) async fn withdraw_route(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    Members::of(context.params.body(), &[])?;
+    context.input(&WITHDRAW_DRAFT)?;
     let person = Person::of(context)?;
     let decide = |draft: &mut Draft<'_>| withdraw(context, draft, id, &person);
-    context.write_with_response(decide, |_| Ok(ApiResponse::no_content())).await
+    context.write_with_response(decide, |_| respond(&WITHDRAW_DRAFT, &())).await
 }
 
 /// Checks that the caller may approve the draft now, which they were shown with `sha256`, and returns the caller.

@@ -1,6 +1,7 @@
 //! The test cases of a draft: decisions that must come out as stated once it is active.
 
-use keyward_api::questions::{self, AccessQuestion};
+use keyward_api::questions::PolicyTest;
+use keyward_api::{Null, parse_text};
 use keyward_core::audit::denial::Outcome;
 use keyward_core::authorization::decision::RuleEvaluator;
 use keyward_core::authorization::decision::explain::ExplainDepth;
@@ -8,9 +9,8 @@ use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::subject;
 use keyward_core::request::access::AccessRequest;
-use keyward_core::request::input::{self, Members, invalid};
+use keyward_core::request::input::{self, invalid};
 use keyward_core::tables::rules::active::ActiveRules;
-use keyward_wire::json::{Kind, Raw};
 use serde_json::Value;
 use tokio::task::yield_now;
 
@@ -22,35 +22,35 @@ const TESTS_MAX: usize = 100;
 /// Most bytes of all its test cases.
 const TESTS_BYTES_MAX: usize = 32 << 10;
 
-/// Parses the `tests` member.
+/// Checks the `tests` of a request.
 ///
 /// # Errors
-/// It is not a list of cases, or too long.
-pub(crate) fn parse(body: Members<'_>) -> Result<Vec<Value>, Refusal> {
+/// One is not a complete case, or the list is too long.
+pub(crate) fn check(cases: &[Value]) -> Result<(), Refusal> {
     const MESSAGE: &str = "`tests` must be a list of objects with a `subject` other than \"self\", a `uri`, and `expect`: \
                            \"allow\" or \"deny\"";
 
-    let Some(raw) = body.get("tests") else { return Ok(Vec::new()) };
-    if raw.kind() != Kind::Array {
-        return Err(invalid(MESSAGE));
-    }
-    if raw.text().len() > TESTS_BYTES_MAX || raw.elements().count() > TESTS_MAX {
+    if cases.len() > TESTS_MAX || cases.iter().map(|case| case.to_string().len()).sum::<usize>() > TESTS_BYTES_MAX {
         return Err(invalid("`tests` must have at most 100 cases and 32 KiB"));
     }
 
-    let cases: Vec<Value> = serde_json::from_str(raw.text()).map_err(|_| invalid(MESSAGE))?;
-    let is_complete = |case: &Value| {
+    for case in cases {
+        let case = read(case)?;
         // `self` would mean somebody else for each caller who runs the test.
-        case["subject"].as_str().is_some_and(|subject| subject != "self")
-            && case["uri"].is_string()
-            && matches!(case["expect"].as_str(), Some("allow" | "deny"))
-    };
-    if !cases.iter().all(is_complete) {
-        return Err(invalid(MESSAGE));
+        if case.subject == "self" || !matches!(case.expect.as_str(), "allow" | "deny") {
+            return Err(invalid(MESSAGE));
+        }
     }
+    Ok(())
+}
 
-    raw.elements().try_for_each(|case| Members::within(case, questions::TEST).map(drop))?;
-    Ok(cases)
+fn read(case: &Value) -> Result<PolicyTest, Refusal> {
+    parse_text(&case.to_string(), Null::Invalid).map_err(|error| {
+        if error.is_unknown_field() {
+            return error.into();
+        }
+        Refusal::Described(Problem::INVALID_FIELD, format!("in a case of `tests`, {error}").into())
+    })
 }
 
 /// Returns one message for each case that fails under the changed rules. None are run if the change is invalid.
@@ -67,11 +67,9 @@ pub(crate) async fn failures(
     let mut failures = Vec::new();
     for (number, case) in (1..).zip(cases) {
         yield_now().await;
-        let text = case.to_string();
-        let expected = case["expect"].as_str().unwrap_or_default();
-        match decide(context, rules, Members::within(Raw::trusted(&text), questions::TEST)?) {
-            Ok(decision) if decision == expected => {}
-            Ok(decision) => {
+        match read(case).and_then(|case| Ok((decide(context, rules, &case)?, case.expect))) {
+            Ok((decision, expected)) if decision == expected => {}
+            Ok((decision, expected)) => {
                 failures.push(format!("test {number} expects `{expected}`, but the decision is `{decision}`"))
             }
             Err(Refusal::Explained(_, Detail::Text(text))) => {
@@ -102,15 +100,15 @@ pub(crate) async fn require_passing(
     first.map_or(Ok(()), |text| Err(Refusal::Described(Problem::POLICY_TESTS_FAILED, text.into())))
 }
 
-fn decide(context: &Context<'_>, rules: &ActiveRules, case: Members<'_>) -> Result<&'static str, Refusal> {
+fn decide(context: &Context<'_>, rules: &ActiveRules, case: &PolicyTest) -> Result<&'static str, Refusal> {
     let worker = context.worker;
-    let case: AccessQuestion = case.read()?;
-    let uri = explain::parse_uri(context, &case)?;
-    let session = subject::resolve(context, case.subject.as_deref().unwrap_or_default())?;
-    let action = explain::action(context, &case, &uri)?;
+    let asked = case.question();
+    let uri = explain::parse_uri(context, &asked)?;
+    let session = subject::resolve(context, &case.subject)?;
+    let action = explain::action(context, &asked, &uri)?;
     let purpose = case.purpose.clone().map(input::check_purpose).transpose()?;
     let changes = case.context.clone().unwrap_or_default();
-    let question = AccessRequest { purpose: purpose.as_deref(), ..explain::question(context, &case, &uri, action)? };
+    let question = AccessRequest { purpose: purpose.as_deref(), ..explain::question(context, &asked, &uri, action)? };
 
     let rights = worker.rights(&session)?;
     let principal = worker.principal(&session)?;
