@@ -7,20 +7,21 @@ pub mod schedules;
 use std::cell::RefCell;
 
 use keyward_api::rotations::{self as api, LATEST, Step};
+use keyward_api::routes::rotations as routes;
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsPromote, SecretsRead, SecretsReadMetadata, SecretsRotate};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
-use keyward_core::request::input::{Query, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
-use self::input::Named;
+use self::input::{Named, StepInput};
 use crate::target::Right;
 use crate::transition::{self, NOT_FOUND};
 use crate::{Rotation, RotationId, Scope, Start, State, controller, copies, rows, steps, usage, view};
@@ -35,22 +36,28 @@ pub static API: Engine = Engine {
 };
 
 macro_rules! step {
-    ($name:literal, $step:ident, $kind:ident, $action:literal, $scope:ident) => {
+    ($name:literal, $route:ident, $step:ident, $kind:ident, $action:literal, $scope:ident) => {
         Endpoint {
             name: concat!("rotations.", $name),
-            pattern: concat!("*/", $name),
             effect: Effect::Destroys(Safeguard::Policy),
             scopes: ScopeRule::AnyOf(&[$scope]),
             audit: AuditSpec::new(EventKind::$kind, $action, "rotations"),
             first_secret: Some(|params| input::first_secret(params, $action)),
-            handler: Handler::Async(|context, id| Box::pin(take_step(context, id, Step::$step))),
-            ..WRITE
+            handler: Handler::Async(|context, id| {
+                let input = context.input(&routes::$route).map(StepInput::from);
+                Box::pin(take_step(context, id, Step::$step, input, |shown| respond(&routes::$route, shown)))
+            }),
+            ..WRITE.serving(&routes::$route)
         }
     };
 }
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "rotations.list", handler: Handler::Async(|context, _| Box::pin(list::list(context))), ..READ },
+    Endpoint {
+        name: "rotations.list",
+        handler: Handler::Async(|context, _| Box::pin(list::list(context))),
+        ..READ.serving(&routes::LIST_ROTATIONS)
+    },
     Endpoint {
         name: "rotations.start",
         effect: Effect::Destroys(Safeguard::Approval),
@@ -58,20 +65,19 @@ const ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::new(EventKind::RotationStarted, "rotate", "rotations"),
         first_secret: Some(|params| input::first_secret(params, "rotate")),
         handler: Handler::Async(|context, _| Box::pin(start(context))),
-        ..WRITE
+        ..WRITE.serving(&routes::START_ROTATION)
     },
     Endpoint {
         name: "rotations.read",
-        pattern: "*",
         handler: Handler::Async(|context, id| Box::pin(show(context, id))),
-        ..READ
+        ..READ.serving(&routes::GET_ROTATION)
     },
-    step!("canary", Canary, RotationCanary, "rotate", SecretsRotate),
-    step!("report", Report, MetadataChanged, "read", SecretsRead),
-    step!("promote", Promote, RotationPromoted, "promote", SecretsPromote),
-    step!("complete", Complete, RotationCompleted, "rotate", SecretsRotate),
-    step!("rollback", Rollback, RotationRolledBack, "rotate", SecretsRotate),
-    step!("abort", Abort, RotationAborted, "rotate", SecretsRotate),
+    step!("canary", START_CANARY, Canary, RotationCanary, "rotate", SecretsRotate),
+    step!("report", REPORT_CANARY, Report, MetadataChanged, "read", SecretsRead),
+    step!("promote", PROMOTE_ROTATION, Promote, RotationPromoted, "promote", SecretsPromote),
+    step!("complete", COMPLETE_ROTATION, Complete, RotationCompleted, "rotate", SecretsRotate),
+    step!("rollback", ROLL_BACK_ROTATION, Rollback, RotationRolledBack, "rotate", SecretsRotate),
+    step!("abort", ABORT_ROTATION, Abort, RotationAborted, "rotate", SecretsRotate),
 ];
 
 const READ: Endpoint = Endpoint {
@@ -84,23 +90,22 @@ const WRITE: Endpoint = Endpoint { guard: Guard::Authenticated, ..Endpoint::WRIT
 
 async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;
-    Query::read(&context.request.query, &[])?;
-    let (named, request) = input::start(input::body(context), &[])?;
+    let (named, request) = input::start(context.input(&routes::START_ROTATION)?, input::body(context))?;
     if let Some(ticket) = &request.ticket {
         Box::pin(context.worker.present_ticket(context.request, &ticket.id, context.audit())).await;
     }
     let start = Start::authorize(named.scope(caller.with_purpose(request.purpose.as_deref()))?, &request)?;
     let prepared = Box::pin(start.prepare()).await?;
-    let render = |rotation: &Rotation| respond(201, &view::of(start.scope(), rotation));
+    let render = |rotation: &Rotation| respond(&routes::START_ROTATION, &view::of(start.scope(), rotation));
     write(context, |draft| Ok((prepared.decide(draft)?, 0)), render).await
 }
 
 async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;
-    let query = Query::read(&context.request.query, &["uri", "path", "key", "copies", "new_copies"])?;
-    let named = Named::optional(query.get("uri"), query.get("path"))?;
+    let query = context.input(&routes::GET_ROTATION)?;
+    let named = Named::optional(query.uri.as_deref(), query.path.as_deref())?;
     // Callers who may rotate get the same object from every step.
-    let (scope, rotation) = find(caller, id, named, query.get("key"), None, |scope, _| {
+    let (scope, rotation) = find(caller, id, named, query.key.as_deref(), None, |scope, _| {
         if scope.may(Right::Rotate(None)) { Ok(()) } else { scope.authorize(Right::ReadMetadata) }
     })?;
 
@@ -113,26 +118,26 @@ async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
         shown.warnings.extend(Box::pin(copies::of_idle_user(&scope, &rotation)).await?);
     }
 
-    let is_set = |name: &str| {
-        let value = query.get(name).map_or(Ok(false), str::parse::<bool>);
-        value.map_err(|_| invalid("`copies` and `new_copies` must be true or false"))
-    };
-    if is_set("copies")? {
+    if query.copies {
         shown.copies = Box::pin(copies::find(&scope, &rotation, &mut shown.warnings)).await?;
     }
-    if is_set("new_copies")? {
+    if query.new_copies {
         shown.warnings.extend(Box::pin(copies::ended::of_new_value(&scope, &rotation)).await);
     } else {
         shown.warnings.extend(Box::pin(copies::ended::of_status(&scope, &rotation)).await?);
     }
-    Ok(respond(200, &shown))
+    respond(&routes::GET_ROTATION, &shown)
 }
 
-async fn take_step(context: &Context<'_>, id: &str, step: Step) -> Result<ApiResponse, Refusal> {
+async fn take_step(
+    context: &Context<'_>,
+    id: &str,
+    step: Step,
+    input: Result<StepInput, Refusal>,
+    to_response: fn(&api::Rotation) -> Result<ApiResponse, Refusal>,
+) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;
-    Query::read(&context.request.query, &[])?;
-
-    let (named, request) = input::step(context, step)?;
+    let (named, request) = input::step(context, step, input?)?;
     let caller = caller.with_purpose(request.purpose.as_deref());
     let (scope, before) =
         find(caller, id, named, None, Some(step), |scope, rotation| steps::authorize(scope, step, rotation))?;
@@ -155,7 +160,7 @@ async fn take_step(context: &Context<'_>, id: &str, step: Step) -> Result<ApiRes
             shown.ticket = None;
             shown.history.iter_mut().for_each(|entered| (entered.actor, entered.reason) = (None, None));
         }
-        respond(200, &shown)
+        to_response(&shown)
     };
 
     let decide = |draft: &mut Draft<'_>| {
@@ -242,20 +247,16 @@ fn candidates(scope: &Scope<'_>, key: Option<&str>, step: Option<Step>) -> Resul
 async fn write(
     context: &Context<'_>,
     mut decide: impl FnMut(&mut Draft<'_>) -> Result<(Rotation, usize), Refusal>,
-    render: impl Fn(&Rotation) -> ApiResponse,
+    render: impl Fn(&Rotation) -> Result<ApiResponse, Refusal>,
 ) -> Result<ApiResponse, Refusal> {
     let changed = RefCell::new(None);
     let keep = |(rotation, seen): (Rotation, usize)| {
-        let response = render(&rotation);
+        let response = render(&rotation)?;
         changed.replace(Some((rotation, seen)));
         Ok(response)
     };
     let response = Box::pin(context.write_with_response(&mut decide, keep)).await?;
     let Some((rotation, seen)) = changed.into_inner() else { return Ok(response) };
     crate::committed(context.worker, &rotation, seen);
-    Ok(render(&Box::pin(controller::advance(context.worker, rotation)).await))
-}
-
-fn respond(status: u16, rotation: &api::Rotation) -> ApiResponse {
-    ApiResponse::bare(status, &json!(rotation))
+    render(&Box::pin(controller::advance(context.worker, rotation)).await)
 }

@@ -3,7 +3,7 @@
 //! A step is `canary`, `report`, `promote`, `complete`, `rollback` or `abort` on a rotation that has started. The state
 //! machine does no I/O, so `event` first gathers what it must know, such as whether the old value is still in use.
 
-use keyward_api::rotations::{Step, StepRequest};
+use keyward_api::rotations::{Canary, Step};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::input::invalid;
 use keyward_core::runtime::pause;
@@ -18,6 +18,23 @@ use crate::scope::Scope;
 use crate::start::{check_canary, check_reason};
 use crate::target::{Right, kv};
 use crate::usage;
+
+/// The terms of a step. Those that its route does not take have their defaults.
+#[derive(Debug, Default)]
+pub struct StepTerms {
+    /// The reason, for the history.
+    pub reason: Option<String>,
+    /// The purpose, for rules and the audit log.
+    pub purpose: Option<String>,
+    /// The conditions of a canary.
+    pub canary: Option<Canary>,
+    /// The successful uses in a report.
+    pub ok: u32,
+    /// The failed uses in a report.
+    pub errors: u32,
+    /// Whether a final step waits for nobody.
+    pub force: bool,
+}
 
 /// Authorizes a step, before the caller learns whether there is a rotation.
 ///
@@ -47,26 +64,19 @@ pub fn right(step: Step, rotation: Option<&Rotation>) -> Right<'static> {
 /// Checks the input of a step.
 ///
 /// # Errors
-/// A member is invalid or does not belong to the step, or `force` has no reason.
-pub fn check(step: Step, request: &StepRequest) -> Result<(), Refusal> {
+/// A member is invalid, or `force` has no reason.
+pub fn check(step: Step, request: &StepTerms) -> Result<(), Refusal> {
     check_reason(request.reason.as_deref())?;
-    let ok = request.ok.unwrap_or(0);
-    let errors = request.errors.unwrap_or(0);
-    match (step, request.ok.or(request.errors)) {
-        (Step::Report, _) if ok == 0 && errors == 0 => return Err(invalid("a report needs `ok` or `errors` above 0")),
-        (Step::Report, _) | (_, None) => {}
-        (_, Some(_)) => return Err(invalid("`ok` and `errors` belong to `report`")),
+    if step == Step::Report && request.ok == 0 && request.errors == 0 {
+        return Err(invalid("a report needs `ok` or `errors` above 0"));
     }
 
     match request.canary {
-        Some(canary) if step == Step::Canary && canary.enabled => check_canary(&canary)?,
-        Some(_) => return Err(invalid("`canary` belongs to the step `canary`, and must be enabled there")),
+        Some(canary) if canary.enabled => check_canary(&canary)?,
+        Some(_) => return Err(invalid("`canary` must be enabled")),
         None => {}
     }
 
-    if request.force && !matches!(step, Step::Complete | Step::Rollback | Step::Abort) {
-        return Err(invalid("`force` belongs to `complete`, `rollback` and `abort`"));
-    }
     if request.force && request.reason.is_none() {
         return Err(Refusal::explained(Problem::REASON_REQUIRED, "`force` needs a `reason`"));
     }
@@ -77,12 +87,7 @@ pub fn check(step: Step, request: &StepRequest) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The cluster is paused, or the reporter has not read the new version.
-pub async fn event(
-    scope: &Scope<'_>,
-    rotation: &Rotation,
-    step: Step,
-    request: &StepRequest,
-) -> Result<Event, Refusal> {
+pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: &StepTerms) -> Result<Event, Refusal> {
     // A restored copy must be able to unlock its secrets. The calls of these two steps wait until it is resumed.
     if !matches!(step, Step::Rollback | Step::Abort) {
         pause::ensure_resumed(scope.worker)?;
@@ -102,7 +107,7 @@ pub async fn event(
         Step::Canary => Event::Canary(request.canary),
         Step::Report => {
             let subject = reporter(scope, rotation).await?;
-            Event::Report { subject, ok: request.ok.unwrap_or(0), errors: request.errors.unwrap_or(0) }
+            Event::Report { subject, ok: request.ok, errors: request.errors }
         }
         Step::Promote => Event::Promote { is_strict: scope.worker.app.config.enforcement.strict },
         Step::Complete => {

@@ -3,16 +3,22 @@
 //! A channel is a URL that receives notifications. Its name and events are stored in its `Queue`, and its URL, format
 //! and signing keys in its `Channel`.
 
+use keyward_api::Hidden;
+use keyward_api::envelope::KeyList;
+use keyward_api::hooks::SigningKeyRequest;
+use keyward_api::notifications::{ChannelStatus, Status};
+use keyward_api::routes::notifications as routes;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::listing;
 use keyward_core::runtime::pause;
 use keyward_model::Secret;
 use keyward_model::text::pasted;
 use keyward_state::Draft;
+use keyward_wire::duration;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use crate::channel::{self, Channel};
 use crate::delivery::{self, Deliveries};
@@ -52,7 +58,9 @@ pub struct Weakening<'a> {
 /// # Errors
 /// There are none, or a row cannot be read.
 pub fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    listing::response(context, status::channels(context.worker)?.into_iter().map(|channel| channel.name).collect())
+    let keys =
+        listing::page(context, status::channels(context.worker)?.into_iter().map(|channel| channel.name).collect())?;
+    if keys.is_empty() { Err(Refusal::Absent) } else { respond(&routes::LIST_CHANNELS, &KeyList { keys }) }
 }
 
 /// Shows all channels.
@@ -60,7 +68,7 @@ pub fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 /// # Errors
 /// A row cannot be read.
 pub fn read_all(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    Ok(ApiResponse::data(&json!({ "channels": status::channels(context.worker)? })))
+    respond(&routes::GET_NOTIFICATION_STATUS, &Status { channels: status::channels(context.worker)? })
 }
 
 /// Shows one channel.
@@ -69,7 +77,7 @@ pub fn read_all(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 /// It does not exist, or a row cannot be read.
 pub fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let queue = find(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(ApiResponse::data(&json!(status::of(context.worker, &queue)?)))
+    respond(&routes::GET_CHANNEL, &status::of(context.worker, &queue)?)
 }
 
 /// Creates a channel, or changes the given settings of one. Only the creation returns the signing key.
@@ -77,15 +85,16 @@ pub fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 /// # Errors
 /// A setting is malformed or not allowed, the gate refuses, or the write fails.
 pub async fn write(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiResponse, Refusal> {
+    let request = context.input(&routes::SET_CHANNEL)?;
     if !is_name(name) {
         return Err(Refusal::malformed(format!("the name of a channel is 1 to {NAME_BYTES_MAX} of a-z, 0-9, - and _")));
     }
-    let url = text(context, "url", URL_BYTES_MAX)?;
-    let ca_cert = text(context, "ca_cert", CA_BYTES_MAX)?;
+    let url = text(request.url.as_ref().map(Hidden::expose), "url", URL_BYTES_MAX)?;
+    let ca_cert = text(request.ca_cert.as_deref(), "ca_cert", CA_BYTES_MAX)?;
     let unknown_format = || Refusal::malformed("`format` must be `json`, `slack` or `teams`");
-    let format = text(context, "format", NAME_BYTES_MAX)?;
+    let format = text(request.format.as_deref(), "format", NAME_BYTES_MAX)?;
     let format = format.map(|name| Format::named(name.expose()).ok_or_else(unknown_format)).transpose()?;
-    let events = context.params.strings("events")?.map(|entries| events(&entries)).transpose()?;
+    let events = request.events.as_deref().map(events).transpose()?;
     // Loading the authorities takes too long for the lock of a write.
     let known = find(context, name)?.map(|queue| channel::load(context.worker, queue.id)).transpose()?;
     let (known_url, known_ca) = known.map(|known| (known.url, known.ca_cert)).unzip();
@@ -99,13 +108,13 @@ pub async fn write(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiR
         let ca_cert = ca_cert.clone();
         let Some(known) = queue::get(draft)?.into_iter().find(|queue| queue.name == name) else {
             let format = format.unwrap_or(usual_format);
-            let key = new_key(context, draft)?;
+            let key = new_key(request.signing_key.as_ref(), draft)?;
             let channel = Channel { url, format, ca_cert, key, previous_keys: Vec::new() };
             create(context, draft, name, events.clone().unwrap_or_default(), &channel)?;
             return Ok(Some(channel.key));
         };
 
-        if context.params.get("signing_key").is_some() {
+        if request.signing_key.is_some() {
             return Err(Refusal::malformed(
                 "the channel exists: change its key with `keyward notifications rotate-key`",
             ));
@@ -135,7 +144,7 @@ pub async fn write(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiR
         queue::update(draft, known.id, |stored| stored.events.clone_from(&queue.events)).map(|()| None)
     };
     let key = context.write(decide).await?;
-    respond(context, name, key.as_ref())
+    respond(&routes::SET_CHANNEL, &status_with_key(context, name, key.as_ref())?)
 }
 
 /// Deletes a channel, with the notifications that wait for it.
@@ -161,15 +170,16 @@ pub async fn delete(context: &Context<'_>, name: &str, gate: Gate) -> Result<Api
 /// # Errors
 /// The channel does not exist, the gate refuses, or the write fails.
 pub async fn rotate_key(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiResponse, Refusal> {
-    let overlap_s = context.params.duration("overlap")?.unwrap_or(OVERLAP_DEFAULT_S);
+    let request = context.input(&routes::ROTATE_CHANNEL_KEY)?;
+    let overlap_s = overlap_s(&request)?;
     let decide = |draft: &mut Draft<'_>| {
         let queue = queue::get(draft)?.into_iter().find(|queue| queue.name == name).ok_or_else(channel::absent)?;
         let mut channel = channel::get(draft, queue.id)?;
-        let key = new_key(context, draft)?;
+        let key = new_key(request.signing_key.as_ref(), draft)?;
 
         // A receiver that checks signatures refuses all calls once the key that it knows has ended.
         let before = describe(draft, &queue, &channel);
-        let given = context.params.get("signing_key").map(|_| fingerprint(draft, key.to_text().expose()));
+        let given = request.signing_key.as_ref().map(|_| fingerprint(draft, key.to_text().expose()));
         let after =
             format!("{before}new signing key: {}\noverlap: {overlap_s}s\n", given.as_deref().unwrap_or("generated"));
         gate(context, draft, &Weakening { name, before: &before, after: Some(&after) })?;
@@ -178,7 +188,7 @@ pub async fn rotate_key(context: &Context<'_>, name: &str, gate: Gate) -> Result
         channel::put(draft, queue.id, &channel).map(|()| channel.key)
     };
     let key = context.write(decide).await?;
-    respond(context, name, Some(&key))
+    respond(&routes::ROTATE_CHANNEL_KEY, &status_with_key(context, name, Some(&key))?)
 }
 
 /// Sends the event `channel.test` at once, past the queue. A failure of the receiver is a result, not an error.
@@ -195,13 +205,12 @@ pub async fn test(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refu
     let message = Message::new(&notification, worker.app.barrier.now(), worker.app.barrier.entropy());
     context.audit_before_effect().await?;
 
-    Ok(ApiResponse::data(&match delivery::send(worker, queue.id, &message).await {
-        Ok(status) => {
-            worker.app.state::<Deliveries>().note_success(queue.id);
-            json!({ "ok": true, "status": status })
-        }
-        Err(failure) => json!({ "ok": false, "error": format!("the channel `{name}` failed: {}", failure.cause) }),
-    }))
+    let result = delivery::send(worker, queue.id, &message).await;
+    if result.is_ok() {
+        worker.app.state::<Deliveries>().note_success(queue.id);
+    }
+    let result = result.map_err(|failure| format!("the channel `{name}` failed: {}", failure.cause));
+    respond(&routes::TEST_CHANNEL, &result.into())
 }
 
 fn create(
@@ -252,12 +261,9 @@ fn fingerprint(draft: &Draft<'_>, text: &str) -> String {
     hex::encode(&draft.keyring().token_hash(input.expose())[..16])
 }
 
-fn respond(context: &Context<'_>, name: &str, key: Option<&SigningKey>) -> Result<ApiResponse, Refusal> {
-    let status = json!(status::of(context.worker, &find(context, name)?.ok_or_else(channel::absent)?)?);
-    let Some(key) = key.map(SigningKey::to_text) else { return Ok(ApiResponse::data(&status)) };
-    // The key is put before the other members as text, so that no JSON value holds a copy of it.
-    let rest = status.to_string();
-    Ok(ApiResponse::json(["{\"signing_key\":\"", key.expose().as_str(), "\",", &rest[1..]].concat().into_bytes()))
+fn status_with_key(context: &Context<'_>, name: &str, key: Option<&SigningKey>) -> Result<ChannelStatus, Refusal> {
+    let status = status::of(context.worker, &find(context, name)?.ok_or_else(channel::absent)?)?;
+    Ok(ChannelStatus { signing_key: key.map(|key| Hidden(key.to_text())), ..status })
 }
 
 fn find(context: &Context<'_>, name: &str) -> Result<Option<Queue>, Refusal> {
@@ -268,9 +274,18 @@ fn find(context: &Context<'_>, name: &str) -> Result<Option<Queue>, Refusal> {
 ///
 /// # Errors
 /// It is malformed.
-pub fn new_key(context: &Context<'_>, draft: &Draft<'_>) -> Result<SigningKey, Refusal> {
-    let given = context.params.string("signing_key")?;
-    given.map_or_else(|| Ok(SigningKey::generate(draft.entropy())), |text| SigningKey::parse(&text))
+pub fn new_key(given: Option<&Hidden>, draft: &Draft<'_>) -> Result<SigningKey, Refusal> {
+    given.map_or_else(|| Ok(SigningKey::generate(draft.entropy())), |text| SigningKey::parse(text.expose()))
+}
+
+/// The seconds for which the keys that a request replaces still sign.
+///
+/// # Errors
+/// `overlap` is no duration, or is negative.
+pub fn overlap_s(request: &SigningKeyRequest) -> Result<i64, Refusal> {
+    let Some(text) = &request.overlap else { return Ok(OVERLAP_DEFAULT_S) };
+    let seconds = duration::parse(text).ok().map(|nanos| nanos / 1_000_000_000).filter(|seconds| *seconds >= 0);
+    seconds.ok_or(Refusal::malformed("`overlap` must be a duration from 0, such as 1h"))
 }
 
 /// Parses `events`. The result is empty for all events.
@@ -300,10 +315,10 @@ fn is_name(text: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-fn text(context: &Context<'_>, name: &str, bytes_max: usize) -> Result<Option<Secret<String>>, Refusal> {
-    let Some(text) = context.params.string(name)? else { return Ok(None) };
+fn text(given: Option<&str>, name: &str, bytes_max: usize) -> Result<Option<Secret<String>>, Refusal> {
+    let Some(text) = given else { return Ok(None) };
     if text.len() > bytes_max {
         return Err(Refusal::malformed(format!("`{name}` must be at most {bytes_max} bytes")));
     }
-    Ok(Some(Secret::new(pasted(&text).trim_matches(['"', '\'']).to_owned())))
+    Ok(Some(Secret::new(pasted(text).trim_matches(['"', '\'']).to_owned())))
 }

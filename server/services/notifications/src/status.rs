@@ -37,6 +37,7 @@ pub(crate) fn of(worker: &Worker, queue: &Queue) -> Result<ChannelStatus, Refusa
     let age_s = |at: Timestamp| u64::try_from(now.seconds() - at.seconds()).unwrap_or(0);
 
     Ok(ChannelStatus {
+        signing_key: None,
         name: queue.name.clone(),
         origin: channel.origin(),
         format: channel.format.name().to_owned(),

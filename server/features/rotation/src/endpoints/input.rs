@@ -1,21 +1,20 @@
-//! Parses the requests about rotations. The messages are constant, because an item of a batch can carry no others.
+//! Checks the requests about rotations.
 
-use keyward_api::rotations::{StartRequest, Step, StepRequest};
+use keyward_api::rotations::{BulkRotate, CanaryStep, FinalStep, ReportStep, RotationStep, StartRequest, Step};
 use keyward_api::{Null, parse_text};
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{Authorizer, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{invalid, purpose_in};
+use keyward_core::request::input::{check_purpose, invalid};
+use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
-use keyward_model::{Secret, SecretUri};
 use keyward_secrets::reference::Reference;
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
-use serde::de::DeserializeOwned;
-use serde_json::json;
 
-use crate::{Scope, steps};
+use crate::Scope;
+use crate::steps::{self, StepTerms};
 
 /// The target that a request names.
 pub enum Named {
@@ -50,21 +49,68 @@ impl Named {
     }
 }
 
+/// The body of any step.
+pub(super) struct StepInput {
+    uri: Option<String>,
+    path: Option<String>,
+    terms: StepTerms,
+}
+
+impl From<RotationStep> for StepInput {
+    fn from(RotationStep { uri, path, reason, purpose }: RotationStep) -> Self {
+        Self { uri, path, terms: StepTerms { reason, purpose, ..StepTerms::default() } }
+    }
+}
+
+impl From<CanaryStep> for StepInput {
+    fn from(CanaryStep { uri, path, reason, purpose, canary }: CanaryStep) -> Self {
+        Self { uri, path, terms: StepTerms { reason, purpose, canary, ..StepTerms::default() } }
+    }
+}
+
+impl From<ReportStep> for StepInput {
+    fn from(ReportStep { uri, path, reason, purpose, ok, errors }: ReportStep) -> Self {
+        let ok = ok.unwrap_or(0);
+        let errors = errors.unwrap_or(0);
+        Self { uri, path, terms: StepTerms { reason, purpose, ok, errors, ..StepTerms::default() } }
+    }
+}
+
+impl From<FinalStep> for StepInput {
+    fn from(FinalStep { uri, path, reason, purpose, force }: FinalStep) -> Self {
+        Self { uri, path, terms: StepTerms { reason, purpose, force, ..StepTerms::default() } }
+    }
+}
+
 /// The body of a request; null if it has none.
 pub(super) fn body<'a>(context: &'a Context<'_>) -> Raw<'a> {
     context.params.body().map_or(Raw::NULL, |body| body.raw())
 }
 
-/// Parses a start, without the members in `ignored`. The key in a URI becomes `keys`.
-pub fn start(body: Raw<'_>, ignored: &[&str]) -> Result<(Named, StartRequest), Refusal> {
-    let mut request: StartRequest = decode(body, ignored)?;
+/// Parses and checks the operation `rotate` of a batch.
+pub fn bulk(operation: Raw<'_>) -> Result<(SecretUri, StartRequest), Refusal> {
+    let given: BulkRotate = parse_text(operation.text(), Null::OnlyInOption)?;
+    let without_uri = || invalid("the secret must be given by its URI, in `uri`");
+    if given.uri.is_empty() {
+        return Err(without_uri());
+    }
+
+    match start(given.into(), operation)? {
+        (Named::Uri(uri), request) => Ok((uri, request)),
+        (Named::Path(_), _) => Err(without_uri()),
+    }
+}
+
+/// Checks a start that was read from `body`. The key in a URI becomes `keys`.
+pub(super) fn start(mut request: StartRequest, body: Raw<'_>) -> Result<(Named, StartRequest), Refusal> {
+    request.purpose = request.purpose.map(check_purpose).transpose()?;
 
     // A missing variable in a script must not turn into a generated value.
     if request.generator.is_none() && body.get("value").is_some_and(|value| value.kind() == Kind::Null) {
         return Err(invalid("`value` is null: give a value, or a `generator`"));
     }
     if body.get("value").is_some_and(|value| value.kind() == Kind::Number) {
-        return Err(invalid(expectation("value")));
+        return Err(invalid("`value` must be a string or an object"));
     }
 
     let named = Named::optional(request.uri.as_deref(), request.path.as_deref())?;
@@ -80,11 +126,12 @@ pub fn start(body: Raw<'_>, ignored: &[&str]) -> Result<(Named, StartRequest), R
     Ok((named, request))
 }
 
-/// Parses the body of a step.
-pub(super) fn step(context: &Context<'_>, step: Step) -> Result<(Option<Named>, StepRequest), Refusal> {
-    let request: StepRequest = decode(body(context), &[])?;
+/// Checks the body of a step.
+pub(super) fn step(context: &Context<'_>, step: Step, input: StepInput) -> Result<(Option<Named>, StepTerms), Refusal> {
+    let StepInput { uri, path, terms: mut request } = input;
+    request.purpose = request.purpose.map(check_purpose).transpose()?;
     steps::check(step, &request)?;
-    if let (Step::Report, Some(uri), None) = (step, &request.uri, &request.path)
+    if let (Step::Report, Some(uri), None) = (step, &uri, &path)
         && let Some(reference) = Reference::resolve(context.worker, context.request, uri, Action::Read)?
         && reference.version == VersionSelector::Current
     {
@@ -94,54 +141,11 @@ pub(super) fn step(context: &Context<'_>, step: Step) -> Result<(Option<Named>, 
         return Ok((Some(Named::Path(format!("{}{folder}{path}", mount.path))), request));
     }
 
-    Ok((Named::optional(request.uri.as_deref(), request.path.as_deref())?, request))
+    Ok((Named::optional(uri.as_deref(), path.as_deref())?, request))
 }
 
 /// The secret of a request that is rejected before its body is read.
 pub(super) fn first_secret(params: &Params<'_>, action: &str) -> Option<(SecretUri, Action)> {
     let uri = params.body()?.get("uri")?.string()?;
     Some((SecretUri::parse(&uri, Form::Secret).ok()?, Action::named(action)?))
-}
-
-fn decode<T: DeserializeOwned>(body: Raw<'_>, ignored: &[&str]) -> Result<T, Refusal> {
-    let members = body.members().filter(|(name, _)| !ignored.contains(&name.as_ref()));
-    let members: Vec<_> =
-        members.map(|(name, value)| Secret::new(format!("{}:{}", json!(name), value.text()))).collect();
-    let members: Vec<&str> = members.iter().map(|member| member.expose().as_str()).collect();
-    let text = Secret::new(format!("{{{}}}", Secret::new(members.join(",")).expose()));
-    let request = parse_text(text.expose(), Null::OnlyInOption).map_err(|error| match error.field() {
-        Some(field) if !error.is_unknown_field() => invalid(expectation(field)),
-        _ => error.into(),
-    })?;
-    purpose_in(body)?;
-    Ok(request)
-}
-
-fn expectation(member: &str) -> &'static str {
-    match member {
-        "keys" => "`keys` must be a list of names",
-        "value" => "`value` must be a string or an object",
-        "generator" => {
-            "`generator` must be an object with `policy`, or with `length` and `alphabet` (alphanumeric, url_safe, hex, digits \
-             or printable)"
-        }
-        "strategy" => {
-            "`strategy` must be generate_only, manual_overlap, dual_credential, single_credential or provider_managed"
-        }
-        "canary" => {
-            "`canary` must be an object with `enabled` and the numbers `min_seconds`, `max_error_rate` and `reports_required`"
-        }
-        "overlap_seconds" | "rollback_seconds" => {
-            "`overlap_seconds` and `rollback_seconds` must be whole numbers from 0"
-        }
-        "destroy_after_seconds" => "`destroy_after_seconds` must be a whole number from 0",
-        "ok" | "errors" => "`ok` and `errors` must be whole numbers from 0 to 4294967295",
-        "expected_version" => "`expected_version` must be the number of a version",
-        "hooks" => "`hooks` must be an object with the names `apply` and `revoke`",
-        "ticket" => "`ticket` must be an object with the string `id`",
-        "auto_promote" | "auto_complete" | "force" => {
-            "`auto_promote`, `auto_complete` and `force` must be true or false"
-        }
-        _ => "`uri`, `path`, `deadline`, `reason` and `purpose` must be strings",
-    }
 }

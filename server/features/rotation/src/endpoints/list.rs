@@ -2,15 +2,16 @@
 
 use std::cell::RefCell;
 
-use keyward_api::rotations::{RotationPage, State};
+use keyward_api::rotations::{RotationPage, RotationQuery, State};
+use keyward_api::routes::rotations::LIST_ROTATIONS;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{INVALID_AFTER, Query, invalid};
+use keyward_core::pipeline::declared::respond;
+use keyward_core::request::input::{INVALID_AFTER, invalid, page_size};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_model::secret_uri::covers;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use crate::target::Right;
 use crate::{Rotation, RotationId, Scope, rows, view};
@@ -27,7 +28,7 @@ struct Filter<'a> {
     prefix: Option<String>,
     /// The path of a secret or a folder, without a trailing slash.
     path: Option<&'a str>,
-    states: Vec<State>,
+    states: &'a [State],
     active: Option<bool>,
 }
 
@@ -35,21 +36,21 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     let worker = context.worker;
     let unused = RefCell::new(context.audit().borrow().clone());
     let caller = context.authorizer()?.with_record(&unused);
-    let query = Query::read(&context.request.query, &["prefix", "path", "state", "active", "after", "limit"])?;
+    let query = context.input(&LIST_ROTATIONS)?;
     let filter = Filter::read(&query)?;
-    let limit = query.limit()?.unwrap_or(PAGE_DEFAULT);
-    let after = query.get("after").map(|text| RotationId::parse(text).ok_or_else(|| invalid(INVALID_AFTER)));
+    let limit = page_size(query.limit.or(Some(PAGE_DEFAULT)))?;
+    let after = query.after.as_deref().map(|text| RotationId::parse(text).ok_or_else(|| invalid(INVALID_AFTER)));
 
     let mut after = after.transpose()?;
     let mut page = RotationPage::default();
-    let respond = |page: RotationPage, next: Option<RotationId>| {
-        Ok(ApiResponse::bare(200, &json!(RotationPage { next: next.map(|id| id.to_string()), ..page })))
+    let finish = |page: RotationPage, next: Option<RotationId>| {
+        respond(&LIST_ROTATIONS, &RotationPage { next: next.map(|id| id.to_string()), ..page })
     };
     for _ in 0..SCANNED_MAX / CHUNK {
         let tables = worker.tables()?;
         let chunk = rows::page(worker, after, CHUNK)?;
         if chunk.is_empty() {
-            return respond(page, None);
+            return finish(page, None);
         }
 
         for rotation in &chunk {
@@ -59,7 +60,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
                 if filter.accepts_name(&scope) && scope.may(Right::ReadMetadata) {
                     if page.rotations.len() == limit {
                         let last = page.rotations.last().and_then(|last| RotationId::parse(&last.id));
-                        return respond(page, last);
+                        return finish(page, last);
                     }
                     page.rotations.push(view::with_keys(&scope, rotation));
                 }
@@ -71,29 +72,19 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         tokio::task::yield_now().await;
     }
 
-    respond(page, after)
+    finish(page, after)
 }
 
 impl<'a> Filter<'a> {
-    fn read(query: &'a Query) -> Result<Self, Refusal> {
+    fn read(query: &'a RotationQuery) -> Result<Self, Refusal> {
         let form = |text: &str| if text.ends_with('/') { Form::Prefix } else { Form::Secret };
-        let prefix = query.get("prefix").map(|text| SecretUri::parse(text, form(text))).transpose()?;
-        let path = query.get("path").map(|path| path.trim_end_matches('/'));
+        let prefix = query.prefix.as_deref().map(|text| SecretUri::parse(text, form(text))).transpose()?;
+        let path = query.path.as_deref().map(|path| path.trim_end_matches('/'));
         if prefix.is_some() && path.is_some() {
             return Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE));
         }
 
-        let names = query.get("state").into_iter().flat_map(|names| names.split(','));
-        let states: Option<_> = names.map(|name| State::ALL.into_iter().find(|state| state.name() == name)).collect();
-        let active =
-            query.get("active").map(|text| text.parse::<bool>().map_err(|_| invalid("`active` must be true or false")));
-
-        Ok(Self {
-            prefix: prefix.map(|uri| uri.base()),
-            path,
-            states: states.ok_or_else(|| invalid("`state` must be a comma-separated list of states"))?,
-            active: active.transpose()?,
-        })
+        Ok(Self { prefix: prefix.map(|uri| uri.base()), path, states: &query.state, active: query.active })
     }
 
     fn accepts_state(&self, rotation: &Rotation) -> bool {

@@ -1,6 +1,7 @@
 //! Applies the given settings of a request to a stored schedule.
 
-use keyward_api::schedules::Settings;
+use keyward_api::schedules::{ScheduleRequest, Settings};
+use keyward_api::{Null, parse_text};
 use keyward_core::error::Refusal;
 use serde_json::{Value, json};
 
@@ -52,7 +53,7 @@ fn merged(before: &Settings, changes: &Value, given: &Settings) -> Result<Settin
         }
     }
 
-    let mut settings: Settings = serde_json::from_value(all).map_err(Refusal::internal)?;
+    let mut settings = parse_text::<ScheduleRequest>(&all.to_string(), Null::OnlyInOption)?.into_settings();
     settings.blackouts = kept.blackouts;
     settings.blackouts.extend(given.blackouts.iter().filter(|it| !before.blackouts.contains(it)).cloned());
     Ok(settings)
