@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_api::incidents::{Action, Fate, Incident, Row, RowKind, RowState};
+use keyward_api::routes::incidents as routes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 
@@ -13,10 +14,11 @@ use crate::{copies, credentials, input, retire, review, view};
 
 /// An issuer may take days, so this also counts after the close.
 pub(crate) async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_independent()?;
-    let mut accepted = input::paths(context.params, "secrets")?;
-    accepted.extend(input::ids(context.params, "items")?);
-    let revoked = input::paths(context.params, "revoked")?;
+    let request = context.input(&routes::CONFIRM_INCIDENT_ROWS)?;
+    let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_independent()?;
+    let mut accepted = input::paths(request.secrets, "secrets")?;
+    accepted.extend(input::ids(&request.items, "items")?);
+    let revoked = input::paths(request.revoked, "revoked")?;
     let is_complete = if accepted.is_empty() { !revoked.is_empty() } else { update.reason.is_some() };
     if !is_complete {
         return Err(Refusal::malformed("a confirmation needs `secrets` or `items`, and a `reason`; or else `revoked`"));
@@ -32,12 +34,13 @@ pub(crate) async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident,
 }
 
 pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_independent()?;
-    let is_forced = context.params.flag("force")? && update.reason.is_some();
+    let request = context.input(&routes::CLOSE_INCIDENT)?;
+    let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_independent()?;
+    let is_forced = request.force && update.reason.is_some();
     update.refresh().await?;
 
     // These count even if the close is refused.
-    let revoked = input::paths(context.params, "revoked")?;
+    let revoked = input::paths(request.revoked, "revoked")?;
     if !revoked.is_empty() {
         Box::pin(answer(context, &mut update, &revoked, &[])).await?;
     }

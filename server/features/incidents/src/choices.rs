@@ -5,6 +5,7 @@
 //! block. If that makes it work again, the write passes the approval gate.
 
 use keyward_api::incidents::{Incident, Item, ItemState};
+use keyward_api::routes::incidents as routes;
 use keyward_approvals::changes::Change;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -18,7 +19,8 @@ use crate::{contain, input, open};
 
 /// Ends the things that an incident has only blocked so far.
 pub(crate) async fn contain(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?.if_blocking()?;
+    let request = context.input(&routes::CONTAIN_INCIDENT)?;
+    let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_open()?.if_blocking()?;
     update.record.summary.block_only = false;
     let step = update.describe("began to end the items");
     Box::pin(open::begin(context, &update.run, &mut update.record, &step, &[])).await?;
@@ -26,13 +28,14 @@ pub(crate) async fn contain(context: &Context<'_>, id: &str) -> Result<Incident,
 }
 
 pub(crate) async fn end(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?;
+    let request = context.input(&routes::END_INCIDENT_ITEMS)?;
+    let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_open()?;
     if update.record.has_principal() {
         update = update.if_blocking()?;
     }
     update.record.require_block_right(context)?;
 
-    let (items, credentials) = choose(context, &mut update, &Choice::End).await?;
+    let (items, credentials) = choose(context, &mut update, &request.items, &Choice::End).await?;
     if items.iter().any(|item| item.kind == SCHEDULE) {
         return Err(Refusal::malformed("an incident stops a schedule only by its block: remove the schedule itself"));
     }
@@ -43,10 +46,12 @@ pub(crate) async fn end(context: &Context<'_>, id: &str) -> Result<Incident, Ref
 }
 
 pub(crate) async fn keep(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?.if_blocking()?.if_independent()?;
-    let successor = Successor::of(context, &update.record.principal).await?;
+    let request = context.input(&routes::KEEP_INCIDENT_ITEMS)?;
+    let mut update =
+        Update::of(context, id, request.reason.as_deref()).await?.if_open()?.if_blocking()?.if_independent()?;
+    let successor = Successor::of(context, request.successor.as_deref(), &update.record.principal).await?;
     let choice = successor.as_ref().map_or(Choice::Keep, |it| Choice::HandOver(it.name.clone()));
-    let (items, credentials) = choose(context, &mut update, &choice).await?;
+    let (items, credentials) = choose(context, &mut update, &request.items, &choice).await?;
     let schedules: Vec<&Item> = items.iter().filter(|item| item.kind == SCHEDULE).collect();
     if !schedules.is_empty() && successor.is_none() {
         return Err(Refusal::malformed(shared::SCHEDULE_NEEDS_SUCCESSOR));
@@ -104,9 +109,10 @@ async fn hand_over(update: &mut Update<'_>, schedule: &Item, successor: &Success
 async fn choose(
     context: &Context<'_>,
     update: &mut Update<'_>,
+    ids: &[String],
     choice: &Choice,
 ) -> Result<(Vec<Item>, Vec<Id>), Refusal> {
-    let ids = input::ids(context.params, "items")?;
+    let ids = input::ids(ids, "items")?;
     if ids.is_empty() {
         return Err(Refusal::malformed("give the ids of shared items as `items`"));
     }

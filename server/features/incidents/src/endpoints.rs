@@ -1,13 +1,14 @@
 //! `sys/incidents`. A policy on these paths lets a caller keep the record; each step needs its own right.
 
 use keyward_api::incidents::{Incident, Page};
+use keyward_api::route::Route;
+use keyward_api::routes::incidents as routes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::request::Reply;
-use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use crate::answers::{close, confirm};
@@ -22,15 +23,13 @@ use crate::{gaps, input, open, retire, rotate, secrets, view};
 const PAGE_INCIDENTS: usize = 100;
 
 macro_rules! step {
-    ($name:ident, $effect:expr $(, $field:expr)*) => {
+    ($name:ident, $route:ident, $effect:expr) => {
         Endpoint {
             name: concat!("sys.incidents.", stringify!($name)),
-            pattern: concat!("incidents/*/", stringify!($name)),
-            fields: &[$($field,)* Field::NO_OTHERS],
             effect: $effect,
             verb: stringify!($name),
-            handler: Handler::Async(|context, id| respond(Box::pin($name(context, id)))),
-            ..WRITE
+            handler: Handler::Async(|context, id| reply(&routes::$route, Box::pin($name(context, id)))),
+            ..WRITE.serving(&routes::$route)
         }
     };
 }
@@ -39,81 +38,58 @@ macro_rules! step {
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.incidents.list",
-        fields: &[Field::text("after"), Field::bool("open"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(list(context))),
-        ..READ
+        ..READ.serving(&routes::LIST_INCIDENTS)
     },
     Endpoint {
         name: "sys.incidents.open",
         is_essential: true,
         effect: Effect::Destroys(Safeguard::Policy),
         verb: "open",
-        fields: open::FIELDS,
-        handler: Handler::Async(|context, _| respond(Box::pin(open::open(context)))),
-        ..WRITE
+        handler: Handler::Async(|context, _| reply(&routes::OPEN_INCIDENT, Box::pin(open::open(context)))),
+        ..WRITE.serving(&routes::OPEN_INCIDENT)
     },
     Endpoint {
         name: "sys.incidents.plan",
-        pattern: "incidents/plan",
-        verbs: &[Operation::Update],
         verb: "plan",
-        fields: open::FIELDS,
-        handler: Handler::Async(|context, _| respond(Box::pin(open::plan(context)))),
-        ..READ
+        handler: Handler::Async(|context, _| reply(&routes::PLAN_INCIDENT, Box::pin(open::plan(context)))),
+        ..READ.serving(&routes::PLAN_INCIDENT)
     },
     Endpoint {
         name: "sys.incidents.read",
-        pattern: "incidents/*",
-        fields: &[Field::NO_OTHERS],
-        handler: Handler::Async(|context, id| respond(Box::pin(show(context, id)))),
-        ..READ
+        handler: Handler::Async(|context, id| reply(&routes::GET_INCIDENT, Box::pin(show(context, id)))),
+        ..READ.serving(&routes::GET_INCIDENT)
     },
-    step!(retry, Effect::Neutral),
-    step!(rotate, Effect::Destroys(Safeguard::Policy), Field::texts("secrets"), Field::text("overlap")),
-    step!(
-        confirm,
-        Effect::Neutral,
-        Field::texts("secrets"),
-        Field::texts("items"),
-        Field::texts("revoked"),
-        Field::text("reason")
-    ),
-    Endpoint { is_essential: true, ..step!(contain, Effect::Destroys(Safeguard::Policy), Field::text("reason")) },
-    Endpoint {
-        is_essential: true,
-        ..step!(end, Effect::Destroys(Safeguard::Policy), Field::texts("items"), Field::text("reason"))
-    },
-    step!(
-        keep,
-        Effect::Widens(Safeguard::Approval),
-        Field::texts("items"),
-        Field::text("successor"),
-        Field::text("reason")
-    ),
+    step!(retry, RETRY_INCIDENT, Effect::Neutral),
+    step!(rotate, ROTATE_INCIDENT_SECRETS, Effect::Destroys(Safeguard::Policy)),
+    step!(confirm, CONFIRM_INCIDENT_ROWS, Effect::Neutral),
+    Endpoint { is_essential: true, ..step!(contain, CONTAIN_INCIDENT, Effect::Destroys(Safeguard::Policy)) },
+    Endpoint { is_essential: true, ..step!(end, END_INCIDENT_ITEMS, Effect::Destroys(Safeguard::Policy)) },
+    step!(keep, KEEP_INCIDENT_ITEMS, Effect::Widens(Safeguard::Approval)),
     Endpoint {
         credential: Some(&WRAPPED_RESPONSE),
-        ..step!(lift, Effect::Widens(Safeguard::Approval), Field::text("reason"))
+        ..step!(lift, LIFT_INCIDENT_BLOCK, Effect::Widens(Safeguard::Approval))
     },
-    step!(close, Effect::Neutral, Field::bool("force"), Field::texts("revoked"), Field::text("reason")),
+    step!(close, CLOSE_INCIDENT, Effect::Neutral),
 ];
 
-const READ: Endpoint =
-    Endpoint { pattern: "incidents", never_stale: true, audit: AuditSpec::system("incident"), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { pattern: "incidents", audit: AuditSpec::config("incident"), ..Endpoint::WRITE };
+const READ: Endpoint = Endpoint { never_stale: true, audit: AuditSpec::system("incident"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("incident"), ..Endpoint::WRITE };
 
-fn respond(incident: Reply<'_, Incident>) -> Reply<'_> {
-    Box::pin(async { Ok(ApiResponse::json(record::encode(&incident.await?)?)) })
+fn reply<'a, In, const N: usize>(route: &'static Route<In, Incident, N>, incident: Reply<'a, Incident>) -> Reply<'a> {
+    Box::pin(async move { respond(route, &incident.await?) })
 }
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let after = input::text(context.params, "after")?.map(|id| record::parse_id(&id)).transpose()?;
-    let only_open = context.params.flag("open")?;
+    let query = context.input(&routes::LIST_INCIDENTS)?;
+    let after = input::text(query.after.as_deref(), "after")?.map(|id| record::parse_id(&id)).transpose()?;
+    let only_open = query.open;
     let records =
         if only_open { open::records(context)? } else { Record::page(context.worker, after, PAGE_INCIDENTS)? };
     let mut incidents: Vec<_> = records.iter().map(Record::shown_summary).collect();
     view::conceal(&Run::of(context)?, &mut incidents, &mut []).await?;
     let next = incidents.get(PAGE_INCIDENTS - 1).filter(|_| !only_open).map(|last| last.id.clone());
-    Ok(ApiResponse::json(record::encode(&Page { incidents, next })?))
+    respond(&routes::LIST_INCIDENTS, &Page { incidents, next })
 }
 
 async fn show(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
@@ -130,7 +106,7 @@ async fn show(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn retry(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?;
+    let mut update = Update::of(context, id, None).await?.if_open()?;
     if update.record.progress.block_refusal.is_some() {
         open::check_lockouts(context, &update.record).await?;
     }
@@ -139,7 +115,8 @@ async fn retry(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?;
+    let request = context.input(&routes::ROTATE_INCIDENT_SECRETS)?;
+    let mut update = Update::of(context, id, None).await?.if_open()?;
     if update.record.progress.block_refusal.is_some() {
         return Err(Refusal::malformed(
             "the principal is not blocked, and could read the new values: run `keyward incident retry` with the missing right",
@@ -155,8 +132,8 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
         ));
     }
 
-    let named = rotate::find_named(context.worker, &update.record, &input::paths(context.params, "secrets")?)?;
-    let overlap_s = input::overlap_s(context.params)?;
+    let named = rotate::find_named(context.worker, &update.record, &input::paths(request.secrets, "secrets")?)?;
+    let overlap_s = input::overlap_s(request.overlap.as_deref())?;
     // The values are stored first, since a rotation can erase the version that has them.
     update.run.save_lists(&update.record).await?;
     let warnings = Box::pin(rotate::start(&update.run, &update.record, &named, overlap_s)).await?;

@@ -5,6 +5,7 @@
 //! lift: stolen credentials remain useless, and new logins work.
 
 use keyward_api::incidents::{Incident, Item, ItemState};
+use keyward_api::routes::incidents as routes;
 use keyward_api::team::MemberResult;
 use keyward_approvals::changes::Change;
 use keyward_auth::approle::lifetime;
@@ -25,7 +26,8 @@ use crate::run::{Run, cause};
 use crate::update::{BlockWrite, Update};
 
 pub(crate) async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_blocking()?.if_independent()?;
+    let request = context.input(&routes::LIFT_INCIDENT_BLOCK)?;
+    let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_blocking()?.if_independent()?;
     if update.record.principal.login_path.as_deref() == Some(DENY_PATH) {
         let rights = context.rights()?;
         let path = format!("{DENY_PATH}/{id}");

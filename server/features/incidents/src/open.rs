@@ -4,7 +4,9 @@
 //! passes it to `begin`, which stores it together with the block of its principal, and only then ends items and
 //! searches for what was exposed. An incident about a secret has no block, and rotates or disables the value.
 
-use keyward_api::incidents::{Action, Incident, ItemState, Kind, RowKind, Summary, Variable};
+use keyward_api::Hidden;
+use keyward_api::incidents::{Action, Incident, ItemState, Kind, Open, RowKind, Summary, Variable};
+use keyward_api::routes::incidents as routes;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::token;
@@ -16,7 +18,6 @@ use keyward_core::tables::blocks::Block;
 use keyward_model::{Id, Secret, Ulid};
 use keyward_notifications::enqueue;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 
 use crate::changes::Search;
 use crate::copies::reported;
@@ -28,31 +29,14 @@ use crate::successor::{self, Successor};
 use crate::update::{check_caller, name_in_audit};
 use crate::{certificates, contain, input, lift, lockout, retire, review, rotate, secrets, view};
 
-pub(crate) const FIELDS: &[Field] = &[
-    Field::text("principal"),
-    Field::text("secret"),
-    Field::int("version"),
-    Field::text("value"),
-    Field::text("since"),
-    Field::text("reason"),
-    Field::bool("offboard"),
-    Field::text("successor"),
-    Field::bool("disable"),
-    Field::bool("generate"),
-    Field::text("overlap"),
-    Field::bool("allow_lockout"),
-    Field::bool("block_only"),
-    Field::texts("keep"),
-    Field::texts("end"),
-    Field::NO_OTHERS,
-];
 /// The most incidents that are open at once.
 const OPEN_MAX: usize = 1000;
 pub(crate) const REPEATED: &str = "repeated the containment";
 
 pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
+    let request = context.input(&routes::PLAN_INCIDENT)?;
     let run = Run::of(context)?;
-    let mut record = Box::pin(prepare(context, &run)).await?;
+    let mut record = Box::pin(prepare(context, &run, &request)).await?;
     let mut lockouts = Vec::new();
     let mut blocked_by = None;
     if record.has_principal() {
@@ -74,7 +58,7 @@ pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
 
     view::refresh(&run, &mut record).await?;
     let mut shown = view::of(&run, &record).await?;
-    if context.params.flag("generate")? {
+    if request.generate {
         let credentials = shown.rows.iter_mut().filter(|row| row.kind == RowKind::Credential && row.is_open());
         credentials.filter(|row| !row.offers(Action::Rotate)).for_each(|row| row.actions.insert(0, Action::Rotate));
     }
@@ -83,10 +67,11 @@ pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
 }
 
 pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
+    let request = context.input(&routes::OPEN_INCIDENT)?;
     let run = Run::of(context)?;
     let worker = context.worker;
-    let mut record = Box::pin(prepare(context, &run)).await?;
-    if record.has_principal() && !context.params.flag("allow_lockout")? {
+    let mut record = Box::pin(prepare(context, &run, &request)).await?;
+    if record.has_principal() && !request.allow_lockout {
         check_lockouts(context, &record).await?;
     }
 
@@ -118,8 +103,8 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
     if rotates {
         let Summary { target, key, .. } = &record.summary;
         let variable = Variable { path: target.clone(), key: key.clone().unwrap_or_default() };
-        let named = Vec::from_iter(context.params.flag("generate")?.then_some(variable));
-        let overlap_s = input::overlap_s(context.params)?;
+        let named = Vec::from_iter(request.generate.then_some(variable));
+        let overlap_s = input::overlap_s(request.overlap.as_deref())?;
         warnings = Box::pin(rotate::start(&run, &record, &named, overlap_s)).await?.unwrap_or_default();
         secrets::assess(&run, &mut record).await?;
         retire::advance(&run, &mut record).await?;
@@ -319,24 +304,25 @@ pub(crate) fn records(context: &Context<'_>) -> Result<Vec<Record>, Refusal> {
 }
 
 /// The record that a request describes, without a name yet.
-async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal> {
-    let params = context.params;
+async fn prepare(context: &Context<'_>, run: &Run<'_>, request: &Open) -> Result<Record, Refusal> {
     let now = run.now();
-    let name = input::text(params, "principal")?.map(Secret::new);
-    let path = input::text(params, "secret")?;
-    let offboard = params.flag("offboard")?;
-    let successor = input::text(params, "successor")?;
-    let disables = params.flag("disable")?;
-    let rotates = input::overlap_s(params)?.is_some() || params.flag("generate")?;
-    let since = input::text(params, "since")?.map(|text| keyward_reports::parse_since(&text, now)).transpose()?;
+    let name = input::text(request.principal.as_ref().map(Hidden::expose), "principal")?.map(Secret::new);
+    let path = input::text(request.secret.as_deref(), "secret")?;
+    let offboard = request.offboard;
+    let successor = input::text(request.successor.as_deref(), "successor")?;
+    let disables = request.disable;
+    let rotates = input::overlap_s(request.overlap.as_deref())?.is_some() || request.generate;
+    let since = input::text(request.since.as_deref(), "since")?
+        .map(|text| keyward_reports::parse_since(&text, now))
+        .transpose()?;
 
     let summary = Summary {
         kind: if offboard { Kind::Offboarding } else { Kind::Principal },
-        reason: input::text(params, "reason")?,
+        reason: input::text(request.reason.as_deref(), "reason")?,
         since: since.map(time),
         opened_by: run.caller_name(),
         opened_at: time(now),
-        block_only: params.flag("block_only")?,
+        block_only: request.block_only,
         ..Summary::default()
     };
 
@@ -348,8 +334,8 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
     let session = context.session()?;
     record.progress.opener = Some(session.token.entity.unwrap_or(Id(session.audit_id.hash)));
 
-    let keep = input::ids(params, "keep")?;
-    let end = input::ids(params, "end")?;
+    let keep = input::ids(&request.keep, "keep")?;
+    let end = input::ids(&request.end, "end")?;
     if !keep.is_disjoint(&end) || (record.summary.block_only && !end.is_empty()) {
         return Err(Refusal::malformed("`end` excludes `block_only`, and `keep` for the same item"));
     }
@@ -358,8 +344,8 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
     record.progress.choices.extend(end.into_iter().map(|id| (id, Choice::End)));
     let needs_principal =
         offboard || since.is_some() || record.summary.block_only || !record.progress.choices.is_empty();
-    let version = input::version(params)?;
-    match (name, path, input::value(params)?) {
+    let version = input::version(request.version)?;
+    match (name, path, input::value(request.value.as_ref())?) {
         (_, path, _) if version.is_some() && (path.is_none() || disables) => {
             return Err(Refusal::malformed("`version` needs the path of a secret, and excludes `disable`"));
         }
@@ -372,8 +358,8 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
         (None, Some(path), None) if !needs_principal => {
             Box::pin(reported::by_name(run, &mut record, &path, version, disables)).await?;
         }
-        (None, None, Some(value)) if !needs_principal && !disables && !params.flag("generate")? => {
-            Box::pin(reported::by_value(run, &mut record, value.expose())).await?;
+        (None, None, Some(value)) if !needs_principal && !disables && !request.generate => {
+            Box::pin(reported::by_value(run, &mut record, value)).await?;
         }
         _ => {
             return Err(Refusal::malformed(
@@ -382,7 +368,7 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
         }
     }
 
-    if let Some(successor) = Successor::of(context, &record.principal).await? {
+    if let Some(successor) = Successor::of(context, successor.as_deref(), &record.principal).await? {
         record.principal.entity.ok_or_else(successor::unfit)?;
         record.principal.block.successor = Some(successor.entity);
         record.progress.successor = Some(successor.author);

@@ -21,8 +21,12 @@ pub(crate) struct Successor {
 
 impl Successor {
     /// The one that a request names, if any.
-    pub(crate) async fn of(context: &Context<'_>, leaving: &Principal) -> Result<Option<Self>, Refusal> {
-        let Some(name) = input::text(context.params, "successor")? else { return Ok(None) };
+    pub(crate) async fn of(
+        context: &Context<'_>,
+        name: Option<&str>,
+        leaving: &Principal,
+    ) -> Result<Option<Self>, Refusal> {
+        let Some(name) = input::text(name, "successor")? else { return Ok(None) };
         let worker = context.worker;
         let found = principal::find(context, &name).await?.ok_or_else(unfit)?;
         let entity = found.entity.filter(|id| leaving.entity != Some(*id)).ok_or_else(unfit)?;

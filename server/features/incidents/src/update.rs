@@ -58,9 +58,9 @@ fn stems_from_item(context: &Context<'_>, record: &Record, origins: &[Id]) -> Re
 }
 
 impl<'a> Update<'a> {
-    pub(crate) async fn of(context: &'a Context<'a>, id: &str) -> Result<Self, Refusal> {
+    pub(crate) async fn of(context: &'a Context<'a>, id: &str, reason: Option<&str>) -> Result<Self, Refusal> {
         let id = record::parse_id(id)?;
-        let reason = input::text(context.params, "reason")?;
+        let reason = input::text(reason, "reason")?;
         let lock = RowLock::acquire(context.worker, &record::key(id)).await;
         let record = Box::new(Record::load(context.worker, id)?);
         name_in_audit(context, &record);
