@@ -6,21 +6,21 @@ pub(super) mod role;
 
 use std::sync::Arc;
 
-use keyward_api::Null;
-use keyward_api::leases::{LeasePage, RenewRequest, RevokedLease};
+use keyward_api::leases::{self as api, LeasePage, RevokedLease};
+use keyward_api::routes::leases as routes;
 use keyward_cedar::Action;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsLease;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
-use keyward_core::request::input::{INVALID_AFTER, Members, PAGE_MAX, Query, invalid, message};
+use keyward_core::request::input::{INVALID_AFTER, invalid, page_size};
 use keyward_core::tables::engine::MountPoint;
 use keyward_leases::{Lease, Mode, RenewError, State};
 use keyward_model::event::{EventKind, Ulid};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// The leases API, as registered with the enforcement point.
 pub static API: Engine = Engine {
@@ -34,41 +34,37 @@ pub static API: Engine = Engine {
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "leases.list",
-        pattern: "",
         handler: Handler::Async(|context, _| Box::pin(list(context))),
-        ..READ
+        ..READ.serving(&routes::LIST_LEASES)
     },
     Endpoint {
         name: "leases.issue",
-        pattern: "",
         credential: Some(&credential::LEASE),
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
         family: Some(RouteFamily::Credentials),
         handler: Handler::Call(role::parse_issue),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&routes::ISSUE_LEASE)
     },
-    Endpoint { name: "leases.read", pattern: "*", handler: Handler::Sync(show), ..READ },
+    Endpoint { name: "leases.read", handler: Handler::Sync(show), ..READ.serving(&routes::GET_LEASE) },
     Endpoint {
         name: "leases.renew",
-        pattern: "*/renew",
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
         guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::LeaseRenewed, "renew_lease", "database"),
         handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&routes::RENEW_LEASE)
     },
     Endpoint {
         name: "leases.revoke",
         is_essential: true,
-        pattern: "*/revoke",
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
         guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::LeaseRevoked, "revoke_lease", "database"),
         handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&routes::REVOKE_LEASE)
     },
 ];
 
@@ -82,12 +78,12 @@ const READ: Endpoint = Endpoint {
 const NOT_FOUND: Refusal = Refusal::Problem(Problem::LEASE_NOT_FOUND);
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let query = Query::read(&context.request.query, &["prefix", "after", "limit"])?;
-    let limit = query.limit()?.unwrap_or(PAGE_MAX);
+    let query = context.input(&routes::LIST_LEASES)?;
+    let limit = page_size(query.limit)?;
     let cursor = |text| Ulid::parse(text).ok_or_else(|| invalid(INVALID_AFTER));
-    let after = query.get("after").map(cursor).transpose()?;
+    let after = query.after.as_deref().map(cursor).transpose()?;
     let mounts = Arc::clone(&context.worker.tables()?.mounts);
-    let prefix = query.get("prefix");
+    let prefix = query.prefix.as_deref();
 
     let is_listed = |lease: &Lease| {
         !matches!(lease.state, State::Pending { .. })
@@ -98,19 +94,17 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let now = context.worker.app.barrier.effective_now();
     let leases: Vec<_> = found.iter().map(|lease| output::lease(&mounts, lease, now)).collect();
     let next = next.map(|id| String::from_utf8_lossy(&id.text()).into_owned());
-    Ok(ApiResponse::bare(200, &json!(LeasePage { leases, next })))
+    respond(&routes::LIST_LEASES, &LeasePage { leases, next })
 }
 
 fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Query::read(&context.request.query, &[])?;
+    context.input(&routes::GET_LEASE)?;
     let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
-    render(context, &lease)
+    respond(&routes::GET_LEASE, &describe(context, &lease)?)
 }
 
 async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Query::read(&context.request.query, &[])?;
-    let body: RenewRequest = message(context.params.body(), Null::Invalid)?;
-    let ttl_s = ttl_seconds(body.ttl_seconds)?;
+    let ttl_s = ttl_seconds(context.input(&routes::RENEW_LEASE)?.ttl_seconds)?;
     let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
     authorize(context, &lease, Action::RenewLease, true)?;
 
@@ -123,13 +117,12 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
     }
 
     let terms = keyward_leases::renew(context, &lease, ttl_s).await.map_err(RenewError::for_native)?;
-    render(context, &terms.lease)
+    respond(&routes::RENEW_LEASE, &describe(context, &terms.lease)?)
 }
 
 /// Responds with 202 if the lease has ended but its account still exists.
 async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Query::read(&context.request.query, &[])?;
-    Members::of(context.params.body(), &[])?;
+    context.input(&routes::REVOKE_LEASE)?;
 
     let (lease, is_own) = find(context, id)?;
     match authorize(context, &lease, Action::RevokeLease, is_own) {
@@ -148,7 +141,7 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
         valid_until: outcome.valid_until.map(|until| until.rfc3339()),
         warnings: outcome.valid_until.map(|_| outcome.warnings()),
     };
-    Ok(ApiResponse::bare(status, &json!(body)))
+    Ok(ApiResponse { status, ..respond(&routes::REVOKE_LEASE, &body)? })
 }
 
 /// Looks up a lease, and whether it is the caller's.
@@ -163,9 +156,9 @@ fn authorize(context: &Context<'_>, lease: &Lease, action: Action, is_own: bool)
     context.authorizer()?.authorize_lease(&access, &lease.id, is_own, context.permit.sender())
 }
 
-fn render(context: &Context<'_>, lease: &Lease) -> Result<ApiResponse, Refusal> {
+fn describe(context: &Context<'_>, lease: &Lease) -> Result<api::Lease, Refusal> {
     let now = context.worker.app.barrier.effective_now();
-    Ok(ApiResponse::bare(200, &json!(output::lease(&context.worker.tables()?.mounts, lease, now))))
+    Ok(output::lease(&context.worker.tables()?.mounts, lease, now))
 }
 
 /// Parses the requested TTL; 0 if there is none.

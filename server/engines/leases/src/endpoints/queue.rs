@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::leases::{QueuedLease, RevocationCount, RevocationQueue};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Timestamp};
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::status::{self, Entry};
 
@@ -45,7 +46,7 @@ pub(super) async fn count(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let tables = worker.tables()?;
     let now = worker.app.barrier.effective_now();
 
-    let mut counts = BTreeMap::<&str, u64>::new();
+    let mut counts = BTreeMap::<String, u64>::new();
     let mut oldest_s = 0;
     if kind == Kind::Revoking {
         for (_, system) in status::backlogs(worker)? {
@@ -61,11 +62,11 @@ pub(super) async fn count(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         .await?;
     }
 
-    let mut data = json!({ "counts": counts, "lease_count": counts.values().sum::<u64>() });
-    if kind == Kind::Revoking {
-        data["oldest_seconds"] = oldest_s.into();
-    }
-    Ok(ApiResponse::data(&data))
+    let lease_count = counts.values().sum::<u64>();
+    Ok(ApiResponse::data(&match kind {
+        Kind::Revoking => json!(RevocationCount { counts, lease_count, oldest_seconds: oldest_s }),
+        Kind::Irrevocable => json!({ "counts": counts, "lease_count": lease_count }),
+    }))
 }
 
 /// Lists the leases, those that ended first at the top.
@@ -89,8 +90,16 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     })
     .await?;
 
-    let leases: Vec<_> = oldest.into_values().map(|entry| describe(entry, kind, &tables.mounts)).collect();
-    let mut response = ApiResponse::data(&json!({ "lease_count": leases.len(), "leases": leases }));
+    let leases: Vec<_> = oldest.into_values().map(|entry| describe(entry, &tables.mounts)).collect();
+    let lease_count = leases.len();
+    let mut response = ApiResponse::data(&match kind {
+        Kind::Revoking => json!(RevocationQueue { lease_count, leases }),
+        Kind::Irrevocable => {
+            let as_in_vault =
+                |it: &QueuedLease| json!({ "lease_id": it.lease_id, "mount_id": it.mount_id, "error": it.error });
+            json!({ "lease_count": lease_count, "leases": leases.iter().map(as_in_vault).collect::<Vec<_>>() })
+        }
+    });
     if found > limit {
         response.warn(format!("there are more than {limit} such leases; `limit=none` lists all"));
     }
@@ -106,20 +115,17 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     Ok(response)
 }
 
-fn describe(Entry { lease, attempts, error, next_try }: Entry, kind: Kind, mounts: &MountTable) -> Value {
-    let mut data = json!({
-        "lease_id": lease.id,
-        "mount_id": accessor(mounts, lease.mount),
-        "error": error.unwrap_or_default(),
-    });
-    if kind == Kind::Revoking {
-        data["id"] = lease.name().into();
-        data["system"] = lease.system.as_str().into();
-        data["ended"] = lease.expires.rfc3339().into();
-        data["attempts"] = attempts.into();
-        data["next_try"] = next_try.map(Timestamp::rfc3339).into();
+fn describe(Entry { lease, attempts, error, next_try }: Entry, mounts: &MountTable) -> QueuedLease {
+    QueuedLease {
+        id: lease.name(),
+        mount_id: accessor(mounts, lease.mount),
+        system: lease.system.as_str().to_owned(),
+        ended: lease.expires.rfc3339(),
+        attempts,
+        error: error.unwrap_or_default(),
+        next_try: next_try.map(Timestamp::rfc3339),
+        lease_id: lease.id,
     }
-    data
 }
 
 fn limit(context: &Context<'_>) -> Result<usize, Refusal> {
@@ -133,6 +139,6 @@ fn limit(context: &Context<'_>) -> Result<usize, Refusal> {
     }
 }
 
-fn accessor(mounts: &MountTable, id: Id) -> &str {
-    mounts.by_id(id).map_or("", |mount| mount.accessor.as_str())
+fn accessor(mounts: &MountTable, id: Id) -> String {
+    mounts.by_id(id).map_or("", |mount| mount.accessor.as_str()).to_owned()
 }

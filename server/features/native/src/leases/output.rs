@@ -1,6 +1,6 @@
 //! JSON representations of leases and credentials.
 
-use keyward_api::leases::{self as api, LeaseGrant};
+use keyward_api::leases::{self as api, IssuedLease, LeaseGrant};
 use keyward_core::authorization::decision;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -30,8 +30,19 @@ pub(super) fn lease(mounts: &MountTable, lease: &Lease, now: Timestamp) -> api::
         purpose: requester.and_then(|requester| requester.purpose.clone()),
         cnf: requester.and_then(|requester| bound_to(requester.jkt.as_deref(), requester.x5t.as_deref())),
         grant: grant_id.map(|grant_id| LeaseGrant { grant_id, ..LeaseGrant::default() }),
-        data: None,
     }
+}
+
+/// A new lease with the decision and the presented grant. `account` is the text of a JSON object with a password.
+pub(super) fn issued(context: &Context<'_>, new: &Lease, account: &[u8]) -> Result<IssuedLease, Refusal> {
+    let mut shown = lease(&context.worker.tables()?.mounts, new, new.issued);
+    if let Some(grant) = context.grant() {
+        shown.grant = Some(after_use(grant).into());
+    }
+
+    // The parser's message is dropped, because it can quote a value.
+    let data = serde_json::from_slice(account).map_err(|_| Refusal::internal("an account is not an object"))?;
+    Ok(IssuedLease { lease: shown, decision_id: decision::id(context.request.id, context.request.received), data })
 }
 
 /// The URI of a lease's role; `None` if its mount or its name cannot be written as one.

@@ -6,8 +6,7 @@ use std::cell::RefCell;
 use std::future::ready;
 use std::sync::Arc;
 
-use keyward_api::Null;
-use keyward_api::leases::IssueRequest;
+use keyward_api::routes::leases::ISSUE_LEASE;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::references;
@@ -16,9 +15,10 @@ use keyward_core::authorization::resources;
 use keyward_core::authorization::secret::{Change, Read, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::{read_input, respond};
 use keyward_core::pipeline::endpoint::Call;
 use keyward_core::request::access::{AccessRequest, ReadTarget};
-use keyward_core::request::input::{Query, check_purpose, message};
+use keyward_core::request::input::check_purpose;
 use keyward_core::request::{Reply, Request};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -57,9 +57,7 @@ pub(super) fn parse_issue(
     audit: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
     audit.kind = EventKind::UriRejected;
-    Query::read(&request.query, &[])?;
-
-    let body: IssueRequest = message(params.body(), Null::Invalid)?;
+    let body = read_input(request, params, &ISSUE_LEASE)?;
     let action = Action::IssueLease;
     let role = Reference::resolve(worker, request, &body.uri, action)?;
     let purpose = body.purpose.map(check_purpose).transpose()?;
@@ -147,8 +145,7 @@ impl RoleCall {
         let requester =
             Requester::new(context.session()?, context.permit.sender(), self.purpose.as_deref(), context.grant());
         let (terms, account) = engines::issue(context, &self.question.path, self.ttl_s, requester).await?;
-        let lease = output::lease(&context.worker.tables()?.mounts, &terms.lease, terms.lease.issued);
-        output::with_data(context, 201, json!(lease), account.expose())
+        respond(&ISSUE_LEASE, &output::issued(context, &terms.lease, account.expose())?)
     }
 
     /// Reads the static credentials, or only the key that the URI names.
