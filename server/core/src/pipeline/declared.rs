@@ -87,6 +87,10 @@ pub fn read_input<In: DeserializeOwned, Out, const N: usize>(
     params: &Params<'_>,
     route: &Route<In, Out, N>,
 ) -> Result<In, Refusal> {
+    // A condition that was put into the query by mistake must not be dropped silently.
+    if !route.declaration.is_among_vaults && route.declaration.method.has_body() {
+        input::Query::read(&request.query, &[])?;
+    }
     read_message(request, params, &route.declaration)
 }
 
