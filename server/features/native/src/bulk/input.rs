@@ -15,7 +15,7 @@ use keyward_core::error::Refusal;
 use keyward_core::request::input::{check_purpose, invalid, is_version, message};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector};
-use keyward_rotation::endpoints::input::{self as rotations, Named};
+use keyward_rotation::endpoints::input as rotations;
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Object, Raw};
 use serde::de::DeserializeOwned;
@@ -242,12 +242,7 @@ impl<'a> Operation<'a> {
                 Self::Copy(Copy::read(&copy, true)?)
             }
             "rotate" => {
-                let (Named::Uri(uri), mut request) = rotations::start(item, &["op"])? else {
-                    return Err(invalid("the secret must be given by its URI, in `uri`"));
-                };
-                if request.purpose.is_some() {
-                    return Err(invalid("`purpose` belongs to the batch, not to one operation"));
-                }
+                let (uri, mut request) = rotations::bulk(item)?;
                 if request.value.is_none() && request.generator.is_none() {
                     return Err(invalid("`rotate` needs a `value` or a `generator`, which may be `{}`"));
                 }
