@@ -23,7 +23,7 @@ const HELD_ELSEWHERE: [&str; 16] = [
     "native.create",
     "pki.",
     "rotations.start",
-    "schedules.change",
+    "schedules.",
     "store.kv2.",
     "sys.authzen.",
     "sys.cluster.join-token",
