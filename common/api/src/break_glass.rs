@@ -320,6 +320,7 @@ pub struct Page {
 
 /// A row of the report `break-glass`: one secret of one emergency access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BreakGlassRow))]
 pub struct ReportRow {
     /// `bg_…`
     pub id: String,

@@ -35,6 +35,8 @@ pub struct Declaration {
     pub is_among_vaults: bool,
     /// Whether the response is the `data` of Vault's envelope.
     pub has_envelope: bool,
+    /// Whether the envelope also has the members of its `data`, as many of Vault's routes below `sys/` do.
+    pub repeats_data: bool,
     /// Whether the members of the body are coerced as Vault does, so that `keyward write PATH count=3` works.
     pub is_loose: bool,
     /// The meaning of null in the body.
@@ -184,6 +186,12 @@ impl<In, Out, const N: usize> Route<In, Out, N> {
         self
     }
 
+    /// See [`Declaration::repeats_data`].
+    pub const fn repeating_data(mut self) -> Self {
+        self.declaration.repeats_data = true;
+        self
+    }
+
     /// Refuses members of another type, and gives null this meaning. The native API has [`Null::Invalid`] by default.
     pub const fn strict(mut self, null: Null) -> Self {
         self.declaration.is_loose = false;
@@ -266,6 +274,7 @@ impl Declaration {
             status: if has_response { 200 } else { 204 },
             is_among_vaults,
             has_envelope: is_among_vaults,
+            repeats_data: false,
             is_loose: is_among_vaults,
             null: if is_among_vaults { Null::Absent } else { Null::Invalid },
             changes: !matches!(method, Method::Get | Method::List),

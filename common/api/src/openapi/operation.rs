@@ -104,8 +104,8 @@ impl Document {
     }
 
     fn responses(&mut self, route: &Declaration, message: Option<Value>) -> Value {
-        let schema =
-            message.map(|message| if route.has_envelope { self.in_envelope(&message) } else { self.bare(message) });
+        let schema = message
+            .map(|message| if route.has_envelope { self.in_envelope(route, &message) } else { self.bare(message) });
         let content = content(route.response_media_type, "application/json", schema);
 
         let error = if route.is_among_vaults { "VaultError" } else { "Refused" };
@@ -133,12 +133,14 @@ impl Document {
         if is_list { self.derived.remove(name).unwrap() } else { message }
     }
 
-    fn in_envelope(&mut self, data: &Value) -> Value {
+    fn in_envelope(&mut self, route: &Declaration, data: &Value) -> Value {
         let inner = data["$ref"].as_str().and_then(|target| target.rsplit('/').next()).unwrap();
         let name = format!("{inner}Response");
         let own = json!({ "type": "object", "required": ["data"], "properties": { "data": data } });
         let description = format!("Vault's envelope around `{inner}`.");
-        let schema = json!({ "description": description, "allOf": [reference("VaultEnvelope"), own] });
+        let mut parts = vec![reference("VaultEnvelope"), own];
+        parts.extend(route.repeats_data.then(|| data.clone()));
+        let schema = json!({ "description": description, "allOf": parts });
         self.published.insert(name.clone(), schema);
         reference(&name)
     }

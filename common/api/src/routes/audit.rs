@@ -37,7 +37,7 @@ routes! {
         Route::ask("sys/audit-checkpoints").optional_body().returns("The checkpoints");
 
     /// Shows the stream, the public key and the directory of the node that answers.
-    pub const GET_AUDIT_KEY: Route<(), AuditKey> = Route::get("sys/audit-key").returns("The key");
+    pub const GET_AUDIT_KEY: Route<(), AuditKey> = Route::get("sys/audit-key").repeating_data().returns("The key");
 
     /// Lists the latest signed checkpoint of each stream.
     pub const LIST_AUDIT_HEADS: Route<(), Heads> = Route::get("sys/audit-heads").returns("The heads");

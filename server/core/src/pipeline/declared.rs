@@ -160,6 +160,7 @@ pub fn respond<In, Out: Serialize, const N: usize>(
 fn response(route: &Declaration, message: &SecretBytes) -> ApiResponse {
     let mut response = match route.status {
         204 => ApiResponse::no_content(),
+        _ if route.repeats_data => ApiResponse::injected(&serde_json::from_slice(message.expose()).unwrap_or_default()),
         _ if route.has_envelope => ApiResponse::json(message.expose().clone()),
         _ => ApiResponse::new(200, ResponseBody::Bare([message.expose().as_slice(), b"\n"].concat())),
     };
