@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn null_differs_from_a_missing_field() {
         let expected = |rest: &str| {
-            let text = format!(r#"{{"op": "copy", "from": "a", "to": "b"{rest}}}"#);
+            let text = format!(r#"{{"from": "a", "to": "b"{rest}}}"#);
             parse_text::<BulkCopy>(&text, Null::Invalid).ok().map(|copy| copy.expected_version)
         };
         assert_eq!(expected(""), Some(Nullable::Absent));

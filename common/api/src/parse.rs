@@ -70,7 +70,13 @@ pub fn parse_coerced<T: DeserializeOwned>(
     null: Null,
     coercion: Option<&'static Coercion>,
 ) -> Result<T, ParseError> {
-    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: coercion })
+    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: coercion, tag: None })
+}
+
+/// Reads the variant of a union that the member `tag` has named. Serde's own tags would buffer it, and lose the places
+/// of errors and the text of numbers.
+pub(crate) fn parse_variant<T: DeserializeOwned>(text: &str, null: Null, tag: &'static str) -> Result<T, ParseError> {
+    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: None, tag: Some(tag) })
 }
 
 /// Reads one of two responses that their required fields tell apart. Serde's untagged enums would lose the text of numbers.

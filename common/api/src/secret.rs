@@ -5,6 +5,7 @@ use std::fmt;
 use keyward_model::{Secret, Wipe as _};
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 
@@ -106,6 +107,46 @@ impl fmt::Debug for SecretData {
 impl Drop for SecretData {
     fn drop(&mut self) {
         self.0.values_mut().for_each(wipe);
+    }
+}
+
+/// Any JSON value of a secret, with the exact text of its numbers. It is wiped on drop and never printed.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SecretJson(Box<RawValue>);
+
+impl SecretJson {
+    /// The JSON of this value.
+    pub fn of(value: &Value) -> Self {
+        Self(serde_json::value::to_raw_value(value).unwrap_or_default())
+    }
+
+    /// The JSON in plaintext.
+    pub fn expose(&self) -> &RawValue {
+        &self.0
+    }
+
+    /// Reads an optional member for which null is a value like any other.
+    pub(crate) fn present<'de, D: Deserializer<'de>>(member: D) -> Result<Option<Self>, D::Error> {
+        Self::deserialize(member).map(Some)
+    }
+}
+
+impl From<Box<RawValue>> for SecretJson {
+    fn from(json: Box<RawValue>) -> Self {
+        Self(json)
+    }
+}
+
+impl fmt::Debug for SecretJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretJson(…)")
+    }
+}
+
+impl Drop for SecretJson {
+    fn drop(&mut self) {
+        String::from(Box::<str>::from(std::mem::take(&mut self.0))).wipe();
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct Reader<'de> {
     pub(super) null: Null,
     pub(super) coercion: Option<&'static Coercion>,
     pub(super) coercion_of_members: Option<&'static Coercion>,
+    /// The member that has chosen the type, and is no field of it.
+    pub(super) tag: Option<&'static str>,
 }
 
 impl<'de> Reader<'de> {
@@ -25,7 +27,13 @@ impl<'de> Reader<'de> {
     }
 
     fn inner(self, value: &'de RawValue) -> Self {
-        Self { text: value.get(), null: self.null, coercion: self.coercion_of_members, coercion_of_members: None }
+        Self {
+            text: value.get(),
+            null: self.null,
+            coercion: self.coercion_of_members,
+            coercion_of_members: None,
+            tag: None,
+        }
     }
 
     fn boolean(self) -> Result<bool, ParseError> {
@@ -93,6 +101,9 @@ impl<'de> Reader<'de> {
 
         let mut known = Vec::new();
         for (name, value) in self.json().deserialize_map(InOrder).map_err(|_| ParseError::expected("an object"))? {
+            if self.tag == Some(name.as_str()) {
+                continue;
+            }
             let field = fields.iter().copied().find(|field| *field == name);
             let member = Member { name, field, value: self.inner(value) };
             if field.is_none() {
