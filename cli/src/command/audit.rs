@@ -17,7 +17,8 @@ mod verify;
 
 use clap::Subcommand;
 use keyward_api::audit::StreamHead;
-use serde_json::Value;
+use keyward_api::routes::audit::LIST_AUDIT_HEADS;
+use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
@@ -78,21 +79,15 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-/// Fetches the stream heads stored by the cluster, as sent.
-fn cluster_heads(session: &mut Session) -> Result<Value, CliError> {
-    Ok(session.client()?.plain().get_body("sys/audit-heads", &[])?["data"]["heads"].clone())
-}
-
-/// The signed checkpoints of the heads.
-fn checkpoints(heads: &Value) -> Result<impl Iterator<Item = String> + use<>, CliError> {
-    let heads: Vec<StreamHead> = keyward_api::parse(heads)?;
-    Ok(heads.into_iter().filter_map(|head| head.checkpoint))
+/// Fetches the stream heads stored by the cluster.
+fn cluster_heads(session: &Session) -> Result<Vec<StreamHead>, CliError> {
+    Ok(session.client()?.plain().call(&LIST_AUDIT_HEADS.with(&()))?.heads)
 }
 
 fn show_heads(session: &mut Session) -> Result<(), CliError> {
     let heads = cluster_heads(session)?;
     if !session.output.is_for_person() {
-        return session.output.document(&heads);
+        return session.output.document(&json!(heads));
     }
-    session.output.text(&checkpoints(&heads)?.map(|line| format!("{line}\n")).collect::<String>())
+    session.output.text(&heads.into_iter().map(|head| head.checkpoint + "\n").collect::<String>())
 }

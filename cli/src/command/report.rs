@@ -6,11 +6,12 @@ mod print;
 use std::num::NonZeroUsize;
 
 use clap::{Args, Subcommand, ValueEnum};
-use keyward_api::break_glass::ReportRow;
 use keyward_api::directory::short_name;
-use keyward_api::reports::{
-    Control, Denials, Exposure, IssuedCertificate, MemberAccess, OwnerRotations, PrincipalReads, Query, Report,
-    SecretAge, SecretReads, UnownedSecret, UnreadSecret,
+use keyward_api::reports::{CertificatesQuery, MemberAccess, PeriodQuery, Report, UnownedQuery};
+use keyward_api::route::Call;
+use keyward_api::routes::reports::{
+    REPORT_BREAK_GLASS, REPORT_CERTIFICATES, REPORT_CONTROLS, REPORT_DENIED, REPORT_EXPOSURE, REPORT_STALE,
+    REPORT_UNOWNED, REPORT_UNREAD,
 };
 
 use self::columns::Row;
@@ -131,25 +132,23 @@ pub(crate) struct Scope {
     prefix: Option<String>,
 }
 
-/// The name and the parameters of a report.
-struct Request<'a> {
-    name: &'static str,
-    query: Query<'a>,
-    rows_max: usize,
-}
-
 impl Scope {
-    fn request(&self, name: &'static str) -> Request<'_> {
-        let query = Query { prefix: self.prefix.as_deref(), ..Query::default() };
-        Request { name, query, rows_max: self.limit.map_or(usize::MAX, NonZeroUsize::get) }
+    fn query(&self) -> PeriodQuery {
+        PeriodQuery { prefix: self.prefix.clone(), ..PeriodQuery::default() }
     }
 }
 
 impl Filter {
-    fn request(&self, name: &'static str, by: Option<&'static str>) -> Request<'_> {
-        let mut request = self.scope.request(name);
-        request.query = Query { since: self.since.as_deref(), owner: self.owner.as_deref(), by, ..request.query };
-        request
+    fn query(&self) -> PeriodQuery {
+        PeriodQuery { since: self.since.clone(), owner: self.owner.clone(), ..self.scope.query() }
+    }
+
+    fn show<R: Row>(
+        &self,
+        session: &mut Session,
+        call: &dyn Fn(PeriodQuery) -> Call<Report<R>>,
+    ) -> Result<(), CliError> {
+        show(session, &self.query(), self.scope.limit, call)
     }
 }
 
@@ -164,38 +163,27 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
     match command {
         Command::Access => access(session),
-        Command::Reads { by: ReadsBy::Secret, filter } => {
-            show::<SecretReads>(session, &filter.request("reads", Some("secret")))
-        }
-        Command::Reads { by: ReadsBy::Principal, filter } => {
-            show::<PrincipalReads>(session, &filter.request("reads", Some("principal")))
-        }
-        Command::Denied { shadow, filter } => {
-            let mut request = filter.request("denied", None);
-            request.query.shadow = *shadow;
-            show::<Denials>(session, &request)
-        }
-        Command::Unread(filter) => show::<UnreadSecret>(session, &filter.request("unread", None)),
-        Command::Stale(filter) => show::<SecretAge>(session, &filter.request("stale", None)),
-        Command::Unowned(scope) => show::<UnownedSecret>(session, &scope.request("unowned")),
-        Command::Rotations { by: RotationsBy::Owner, filter } => {
-            show::<OwnerRotations>(session, &filter.request("rotations", Some("owner")))
-        }
+        Command::Reads { by: ReadsBy::Secret, filter } => filter.show(session, &PeriodQuery::reads_by_secret),
+        Command::Reads { by: ReadsBy::Principal, filter } => filter.show(session, &|it| it.reads_by_principal(None)),
+        Command::Denied { shadow, filter } => filter.show(session, &|it| REPORT_DENIED.with(&it.denied(*shadow))),
+        Command::Unread(filter) => filter.show(session, &|it| REPORT_UNREAD.with(&it)),
+        Command::Stale(filter) => filter.show(session, &|it| REPORT_STALE.with(&it)),
+        Command::Unowned(scope) => show(session, &scope.query(), scope.limit, &|it| {
+            REPORT_UNOWNED.with(&UnownedQuery { prefix: it.prefix, limit: it.limit, after: it.after })
+        }),
+        Command::Rotations { by: RotationsBy::Owner, filter } => filter.show(session, &PeriodQuery::rotations_by_owner),
         Command::Rotations { by: RotationsBy::Secret, filter } => {
-            show::<SecretAge>(session, &filter.request("rotations", Some("secret")))
+            filter.show(session, &PeriodQuery::rotations_by_secret)
         }
         Command::Exposure { principal, filter } => {
-            let mut request = filter.request("exposure", None);
-            request.query.principal = Some(principal);
-            show::<Exposure>(session, &request)
+            filter.show(session, &|it| REPORT_EXPOSURE.with(&it.exposure(principal)))
         }
-        Command::Certificates { expiring, due, scope } => {
-            let mut request = scope.request("certificates");
-            (request.query.expiring, request.query.due) = (expiring.as_deref(), *due);
-            show::<IssuedCertificate>(session, &request)
-        }
-        Command::Controls(filter) => show::<Control>(session, &filter.request("controls", None)),
-        Command::BreakGlass(filter) => show::<ReportRow>(session, &filter.request("break-glass", None)),
+        Command::Certificates { expiring, due, scope } => show(session, &scope.query(), scope.limit, &|it| {
+            let PeriodQuery { prefix, limit, after, .. } = it;
+            REPORT_CERTIFICATES.with(&CertificatesQuery { expiring: expiring.clone(), due: *due, prefix, limit, after })
+        }),
+        Command::Controls(filter) => filter.show(session, &|it| REPORT_CONTROLS.with(&it)),
+        Command::BreakGlass(filter) => filter.show(session, &|it| REPORT_BREAK_GLASS.with(&it)),
     }
 }
 
@@ -223,23 +211,31 @@ fn access(session: &mut Session) -> Result<(), CliError> {
     if report.summary.incomplete { Err(CliError::Quiet(INCOMPLETE)) } else { Ok(()) }
 }
 
-fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliError> {
+/// `call` makes the request for one page.
+fn show<R: Row>(
+    session: &mut Session,
+    query: &PeriodQuery,
+    rows_max: Option<NonZeroUsize>,
+    call: &dyn Fn(PeriodQuery) -> Call<Report<R>>,
+) -> Result<(), CliError> {
     let is_csv = session.is_csv();
-    let mut report: Report<R> = session.client()?.report(request.name, &request.query, request.rows_max)?;
+    let page = |after, limit| call(PeriodQuery { after, limit: Some(limit), ..query.clone() });
+    let mut report = session.client()?.report(&page, rows_max.map_or(usize::MAX, NonZeroUsize::get))?;
 
     // The result is not kept for a later command.
     report.next = None;
     let summary = &report.summary;
-    let Query { prefix, owner, .. } = request.query;
+    let name = summary.report.as_str();
+    let PeriodQuery { prefix, owner, .. } = query;
 
     // A misspelt name or a missing right must not read as "nothing needs attention".
-    let walks_secrets = ["unread", "stale", "unowned", "rotations"].contains(&request.name);
-    if walks_secrets && summary.checked == 0 && (prefix.or(owner).is_some() || !summary.notes.is_empty()) {
+    let walks_secrets = ["unread", "stale", "unowned", "rotations"].contains(&name);
+    if walks_secrets && summary.checked == 0 && (prefix.is_some() || owner.is_some() || !summary.notes.is_empty()) {
         let advice = "check the path and the owner".to_owned();
         let hints: Vec<_> = summary.gaps.iter().chain([&advice]).chain(&summary.notes).map(|it| escaped(it)).collect();
         return Err(CliError::Absent("found no secret to check".into(), Some(hints.join("\n"))));
     }
-    if request.name == "certificates" && summary.checked == 0 && (prefix.is_some() || !summary.notes.is_empty()) {
+    if name == "certificates" && summary.checked == 0 && (prefix.is_some() || !summary.notes.is_empty()) {
         let hint = "check the path; the report needs `list` on MOUNT/certs/";
         return Err(CliError::Absent("found no certificate to check".into(), Some(hint.into())));
     }
@@ -251,6 +247,6 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
     }
 
     print::report(&mut session.output, &report, is_csv)?;
-    let feeds_a_decision = walks_secrets || request.name == "exposure";
+    let feeds_a_decision = walks_secrets || name == "exposure";
     if feeds_a_decision && summary.incomplete { Err(CliError::Quiet(INCOMPLETE)) } else { Ok(()) }
 }

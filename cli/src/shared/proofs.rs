@@ -4,27 +4,23 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use keyward_api::audit::Proofs;
+use keyward_api::audit::{ProofRequest, Proofs};
+use keyward_api::routes::audit::PROVE_AUDIT_RECORDS;
 use keyward_audit::tlog::{Document, ProofError, TrustedKey};
 use keyward_model::event::Ulid;
 use keyward_model::text::pasted;
-use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::session::Session;
-use crate::shared::body::given;
 
-/// The endpoint that proves records.
-pub(crate) const PROOFS: &str = "sys/audit-proofs";
-
-/// Asks for proofs or checkpoints.
+/// Asks for the proofs of these records.
 ///
 /// # Errors
 /// The request fails.
-pub(crate) fn fetch(session: &Session, path: &str, mut body: Value, stream: Option<&str>) -> Result<Proofs, CliError> {
-    body["stream"] = json!(stream);
-    let response = session.client()?.plain().post(path, &given(body))?;
-    response.data().ok_or_else(|| CliError::Unexpected("the response has no proofs".into()))
+pub(crate) fn fetch(session: &Session, ids: &[&str], stream: Option<&str>) -> Result<Proofs, CliError> {
+    let records = ids.iter().copied().map(str::to_owned).collect();
+    let request = ProofRequest { records, stream: stream.map(str::to_owned) };
+    Ok(session.client()?.plain().call(&PROVE_AUDIT_RECORDS.with(&request))?)
 }
 
 /// Verifies a document of `answer` with the keys that came with it. Returns it with the number of its witnesses.

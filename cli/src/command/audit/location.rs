@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use keyward_api::audit::AuditKey;
+use keyward_api::routes::audit::GET_AUDIT_KEY;
 
 use super::Session;
 use crate::error::CliError;
@@ -14,19 +15,18 @@ use crate::error::CliError;
 /// The request fails, or the server is on another machine.
 pub(super) fn folder(session: &mut Session) -> Result<PathBuf, CliError> {
     let advice = "specify a directory with audit files: -from=PATH";
-    let response = match session.client()?.get("sys/audit-key", &[]) {
-        Ok(response) => response,
+    let key = match session.client()?.plain().find(&GET_AUDIT_KEY.with(&())) {
+        Ok(key) => key,
         Err(error) => {
             session.output.hint(&format!("cannot get the audit directory from the server; {advice}"));
             return Err(error.into());
         }
     };
-    let folder = response.as_ref().and_then(|response| response.data::<AuditKey>()?.folder).map(PathBuf::from);
-    let Some(folder) = folder else {
+    let Some(AuditKey { folder, members, .. }) = key else {
         return Err(CliError::Usage(format!("the server does not report its audit directory; {advice}")));
     };
 
-    let members = response.and_then(|response| response.body["data"]["members"].as_u64()).unwrap_or(1);
+    let folder = PathBuf::from(folder);
     match folder.try_exists() {
         Ok(false) => Err(CliError::Usage(format!(
             "the server's audit files are in `{}`, which is not on this machine: run this command there, or copy the files \
@@ -40,7 +40,7 @@ pub(super) fn folder(session: &mut Session) -> Result<PathBuf, CliError> {
     }
 }
 
-fn note_other_nodes(session: &mut Session, members: u64) {
+fn note_other_nodes(session: &mut Session, members: usize) {
     if members > 1 {
         session.output.hint(&format!(
             "note: this lacks the reads that other nodes served; `audit search` covers all {members} nodes"

@@ -3,19 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keyward_api::audit::Proofs;
+use keyward_api::audit::{CheckpointRequest, Proofs};
+use keyward_api::routes::audit::SIGN_AUDIT_CHECKPOINTS;
 use keyward_model::text::printable;
 use serde_json::json;
 
 use super::verify::proofs::read;
 use super::{Session, TAMPERED};
 use crate::error::CliError;
-use crate::shared::proofs::{PROOFS, check, create_dir, fetch, record_id};
+use crate::shared::proofs::{check, create_dir, fetch, record_id};
 use crate::terminal::file::save;
 
 /// Exit code of a result that lacks a part.
 pub(crate) const INCOMPLETE: u8 = 3;
-const CHECKPOINTS: &str = "sys/audit-checkpoints";
 /// The caveat of a checkpoint without cosignatures.
 pub(super) const NO_WITNESS: &str = "no other member has cosigned, so this rests on the word of the node's operator";
 
@@ -59,8 +59,8 @@ pub(super) fn run(session: &mut Session, arguments: &Prove) -> Result<(), CliErr
     let parse = |path: &Path| read(path)?.map_err(|error| CliError::Usage(format!("`{}`: {error}", path.display())));
     let earlier = arguments.extends.as_deref().map(parse).transpose()?;
     let answer = match &earlier {
-        Some(earlier) => fetch(session, CHECKPOINTS, json!({ "extends": earlier.note.to_string() }), None)?,
-        None => fetch(session, PROOFS, json!({ "records": [arguments.record] }), arguments.stream.as_deref())?,
+        Some(earlier) => sign(session, &CheckpointRequest { extends: Some(earlier.note.to_string()), stream: None })?,
+        None => fetch(session, arguments.record.as_deref().as_slice(), arguments.stream.as_deref())?,
     };
     let Some(text) = answer.proofs.values().chain(&answer.checkpoints).next() else {
         let (message, hint) = if answer.failures.is_empty() {
@@ -92,7 +92,7 @@ pub(super) fn run(session: &mut Session, arguments: &Prove) -> Result<(), CliErr
 /// # Errors
 /// A member is missing or refuses to cosign.
 pub(super) fn checkpoint(session: &mut Session, arguments: &Checkpoint) -> Result<(), CliError> {
-    let answer = fetch(session, CHECKPOINTS, json!({}), arguments.stream.as_deref())?;
+    let answer = sign(session, &CheckpointRequest { extends: None, stream: arguments.stream.clone() })?;
     create_dir(&arguments.out)?;
 
     let mut paths = Vec::new();
@@ -124,8 +124,12 @@ pub(super) fn checkpoint(session: &mut Session, arguments: &Checkpoint) -> Resul
 /// # Errors
 /// A member is missing or refuses to cosign.
 pub(super) fn keys(session: &mut Session) -> Result<(), CliError> {
-    let answer = fetch(session, CHECKPOINTS, json!({}), None)?;
+    let answer = sign(session, &CheckpointRequest::default())?;
     show_list(session, &answer.keys, &answer)
+}
+
+fn sign(session: &Session, request: &CheckpointRequest) -> Result<Proofs, CliError> {
+    Ok(session.client()?.plain().call(&SIGN_AUDIT_CHECKPOINTS.with(request))?)
 }
 
 fn show_list(session: &mut Session, lines: &[String], answer: &Proofs) -> Result<(), CliError> {

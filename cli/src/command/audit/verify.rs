@@ -14,7 +14,7 @@ use keyward_model::Timestamp;
 use serde_json::Value;
 
 use super::archive::ArchiveAccess;
-use super::{Session, TAMPERED, USAGE, checkpoints, cluster_heads};
+use super::{Session, TAMPERED, USAGE, cluster_heads};
 use crate::error::CliError;
 use crate::shared::flags::time;
 
@@ -105,9 +105,11 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<bool, CliError> {
     let keys = arguments.keys.as_deref().map(|file| lines(file, trusted_key)).transpose()?.unwrap_or_default();
     let mut heads = arguments.checkpoints.as_deref().map(|file| lines(file, head)).transpose()?.unwrap_or_default();
     if arguments.cluster {
-        let stored = cluster_heads(session)?;
-        for line in checkpoints(&stored)? {
-            heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?);
+        for stored in cluster_heads(session)? {
+            heads.push(
+                head(&stored.checkpoint)
+                    .ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?,
+            );
         }
     }
 

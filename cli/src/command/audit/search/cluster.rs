@@ -2,21 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::audit::search::{PATH, Page};
+use keyward_api::audit::search::{PAGE_RECORDS_MAX, Page, SearchRequest};
 use keyward_api::audit::text::RECORDS_PER_LOOKUP;
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_audit::search::Filter;
 use keyward_model::Timestamp;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::results::Results;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::body::given;
 
-/// The records in one response.
-const PAGE_RECORDS: usize = 500;
 /// The most records of one search. The server sends the newest first, so all are held until the oldest has come.
 const HELD_RECORDS_MAX: usize = 100_000;
 
@@ -31,7 +29,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
     let mut oldest = filter.until.map(Timestamp::rfc3339);
 
     loop {
-        let page: Page = client.post(PATH, &query)?.parse_data()?;
+        let page = client.call(&SEARCH_AUDIT.with(&query))?;
         if let Some(time) = &page.restored {
             notes.insert(format!("the cluster was restored at {time}, and a backup has no audit log"));
         }
@@ -62,7 +60,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
             break;
         }
         session.output.progress(&format!("searched back to {reached}"));
-        query["after"] = next.into();
+        query.after = Some(next);
     }
 
     if filter.rights && follows_older_release(&client, oldest.as_deref())? {
@@ -82,10 +80,15 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
 
 /// Whether the last change of a policy or rule before `until` has no sentence, and nothing since has one.
 fn follows_older_release(client: &Client, until: Option<&str>) -> Result<bool, CliError> {
-    let mut query = given(json!({ "actions": ["administer", "policy_activate"], "skip_status": true, "until": until }));
+    let mut query = SearchRequest {
+        actions: Some(vec!["administer".to_owned(), "policy_activate".to_owned()]),
+        skip_status: true,
+        until: until.map(str::to_owned),
+        ..SearchRequest::default()
+    };
 
     loop {
-        let page: Page = client.post(PATH, &query)?.parse_data()?;
+        let page = client.call(&SEARCH_AUDIT.with(&query))?;
         for record in page.records.iter().map(|hit| &hit.record).filter(|record| record["index"].is_u64()) {
             if record["summary"].is_string() {
                 return Ok(false);
@@ -97,25 +100,27 @@ fn follows_older_release(client: &Client, until: Option<&str>) -> Result<bool, C
         }
 
         let Some(next) = page.next else { return Ok(false) };
-        query["after"] = next.into();
+        query.after = Some(next);
     }
 }
 
-fn query(filter: &Filter) -> Value {
-    let only = |list: &[String]| if let [only] = list { json!(only) } else { Value::Null };
-    given(json!({
-        "limit": PAGE_RECORDS,
-        "archived": true,
-        "denied": filter.denied,
-        "rights": filter.rights,
-        "refs": filter.resources,
-        "origins": filter.origins,
-        "actions": filter.actions,
-        "event": only(&filter.events),
-        "token_hash": only(&filter.tokens),
-        "since": filter.since.map(Timestamp::rfc3339),
-        "until": filter.until.map(Timestamp::rfc3339),
-    }))
+fn query(filter: &Filter) -> SearchRequest {
+    let only = |list: &[String]| if let [only] = list { Some(only.clone()) } else { None };
+    let any = |list: &[String]| (!list.is_empty()).then(|| list.to_vec());
+    SearchRequest {
+        limit: Some(PAGE_RECORDS_MAX),
+        archived: true,
+        denied: filter.denied,
+        rights: filter.rights,
+        refs: any(&filter.resources),
+        origins: any(&filter.origins),
+        actions: any(&filter.actions),
+        event: only(&filter.events),
+        token_hash: only(&filter.tokens),
+        since: filter.since.map(Timestamp::rfc3339),
+        until: filter.until.map(Timestamp::rfc3339),
+        ..SearchRequest::default()
+    }
 }
 
 /// The server takes only one event and one token.

@@ -2,8 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keyward_api::audit::{Heads, ResolveRequest, Resolved, text};
+use keyward_api::audit::{ResolveRequest, text};
 use keyward_api::directory::Matches;
+use keyward_api::routes::audit::{LIST_AUDIT_HEADS, RESOLVE_AUDIT_NAMES};
 use keyward_core::audit::references;
 use keyward_sdk::Error;
 use serde_json::Value;
@@ -12,8 +13,6 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::terminal::output::Format;
 
-/// The endpoint that resolves references.
-pub(super) const RESOLVE: &str = "audit/resolve";
 /// The cache is cleared above this many entries.
 const KNOWN_MAX: usize = 10_000;
 
@@ -40,7 +39,8 @@ impl Names {
             return Ok(vec![references::without_name(secret).to_owned()]);
         }
 
-        let response = session.client()?.post(RESOLVE, &ResolveRequest::of_secret(secret)).inspect_err(|error| {
+        let call = RESOLVE_AUDIT_NAMES.with(&ResolveRequest::of_secret(secret));
+        let reply = session.client()?.plain().call_for_reply(&call).inspect_err(|error| {
             if matches!(error, Error::Refused(refusal) if refusal.status == 403) {
                 session.output.hint(
                     "records name a secret by a keyed reference, and resolving it requires a policy with \
@@ -48,8 +48,8 @@ impl Names {
                 );
             }
         })?;
-        session.output.warnings(&response.body);
-        let found = response.parse_data::<Resolved>()?;
+        session.output.warnings(&reply.response.body);
+        let found = reply.message;
         if found.refs.is_empty() {
             return Err(CliError::Unexpected("the server returned no reference".into()));
         }
@@ -67,7 +67,7 @@ impl Names {
         if self.unavailable {
             return;
         }
-        if self.known.resolved.uris.len() + self.known.resolved.tokens.len() > KNOWN_MAX {
+        if self.known.uris.len() + self.known.tokens.len() > KNOWN_MAX {
             self.known = text::Names::default();
         }
 
@@ -83,8 +83,7 @@ impl Names {
         }
 
         let Some(request) = self.known.next_request(&records) else { return };
-        let response = session.client().and_then(|client| Ok(client.post(RESOLVE, &request)?));
-        match response.and_then(|response| Ok(response.parse_data::<Resolved>()?)) {
+        match session.client().and_then(|client| Ok(client.plain().call(&RESOLVE_AUDIT_NAMES.with(&request))?)) {
             Ok(found) => {
                 for gap in found.gaps.iter().filter(|gap| self.gaps.insert((*gap).clone())) {
                     session.output.hint(&format!("some names may be missing: {}", keyward_model::text::printable(gap)));
@@ -114,9 +113,9 @@ fn entities(session: &Session, ids: &[String]) -> Option<Matches> {
 
 /// Node names by ID, if the cluster has any.
 fn nodes(session: &Session) -> Option<HashMap<String, String>> {
-    let response = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
-    let named = response.data::<Heads>()?.heads.into_iter().filter_map(|head| {
-        let (node, _) = head.stream.as_deref()?.rsplit_once('-')?;
+    let heads = session.client().ok()?.plain().call(&LIST_AUDIT_HEADS.with(&())).ok()?.heads;
+    let named = heads.into_iter().filter_map(|head| {
+        let (node, _) = head.stream.rsplit_once('-')?;
         Some((node.to_owned(), head.name?))
     });
     Some(named.collect())

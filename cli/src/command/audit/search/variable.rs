@@ -1,11 +1,11 @@
 //! `audit search -variable`: chooses the changes of one variable among the records of its secret.
 
-use keyward_api::audit::{ResolveRequest, Resolved};
+use keyward_api::audit::ResolveRequest;
+use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
 use keyward_model::event::EventKind;
 use keyward_sdk::Reference;
 use serde_json::Value;
 
-use super::names::RESOLVE;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
@@ -55,8 +55,8 @@ impl ChangeFilter {
     /// Asks the server for the references of the variable.
     pub(super) fn new(session: &Session, secret: &str, key: &str) -> Result<Self, CliError> {
         let request = ResolveRequest { key: Some(key.to_owned()), ..ResolveRequest::of_secret(secret) };
-        let response = session.client()?.plain().post(RESOLVE, &request)?;
-        Ok(Self { references: response.parse_data::<Resolved>()?.refs, uncertain: 0 })
+        let found = session.client()?.plain().call(&RESOLVE_AUDIT_NAMES.with(&request))?;
+        Ok(Self { references: found.refs, uncertain: 0 })
     }
 
     /// Whether this record of the secret has changed the variable, or may have.

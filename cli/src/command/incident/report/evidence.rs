@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::audit::search::{PAGE_RECORDS_MAX, SearchRequest};
 use keyward_api::audit::{PROOF_RECORDS_MAX, ResolveRequest, Resolved};
 use keyward_api::incidents::{Incident, Kind};
+use keyward_api::routes::audit::{RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
 use keyward_core::audit::references::{OBJECTS, SECRETS, without_name};
 use keyward_model::{Timestamp, secret_uri};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::selection::{Group, REFS_MAX, Selection};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::checklist;
-use crate::shared::proofs::{self, PROOFS};
+use crate::shared::proofs;
 
 /// The records of a step are searched this many seconds around its time.
 const STEP_WINDOW_S: i64 = 120;
@@ -93,8 +95,9 @@ impl Evidence {
         let refs: Vec<_> = refs.into_iter().filter(|reference| !self.names.contains_key(*reference)).collect();
         for refs in refs.chunks(REFS_MAX) {
             let refs = refs.iter().copied().map(str::to_owned).collect();
-            for (reference, uri) in resolve(session, &ResolveRequest::of_names(refs, Vec::new()))?.uris {
-                let Some(uri) = uri else { continue };
+            for (reference, uri) in
+                resolve(session, &ResolveRequest::of_names(refs, Vec::new()))?.uris.unwrap_or_default()
+            {
                 let path = uri.strip_prefix(SECRETS).and_then(secret_uri::unescape);
                 self.names.insert(reference, path.unwrap_or_else(|| uri.trim_start_matches(OBJECTS).to_owned()));
             }
@@ -107,7 +110,12 @@ impl Evidence {
         let endings = incident.items.iter().filter_map(|item| item.request_id.as_ref().zip(item.ended_at.as_ref()));
         for (request, at) in endings.chain(steps).collect::<BTreeMap<_, _>>() {
             let near = |seconds: i64| Timestamp::parse_rfc3339(at).map(|at| at.plus_seconds(seconds).rfc3339());
-            let query = json!({ "request_id": request, "since": near(-STEP_WINDOW_S), "until": near(STEP_WINDOW_S) });
+            let query = SearchRequest {
+                request_id: Some(request.clone()),
+                since: near(-STEP_WINDOW_S),
+                until: near(STEP_WINDOW_S),
+                ..SearchRequest::default()
+            };
             let mut records = Vec::new();
             self.search(session, query, STEP_RECORDS_MAX, &mut |record| {
                 records.push(record);
@@ -141,43 +149,42 @@ impl Evidence {
     fn search(
         &mut self,
         session: &Session,
-        mut query: Value,
+        mut query: SearchRequest,
         limit: usize,
         found: &mut dyn FnMut(Value) -> bool,
     ) -> Result<bool, CliError> {
-        query.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
-        query["limit"] = json!(limit.clamp(1, 500));
+        query.limit = Some(limit.clamp(1, PAGE_RECORDS_MAX));
         let client = session.client()?.plain();
 
         let mut count = 0;
         loop {
-            let response = client.post("sys/audit-search", &query)?;
-            let page = &response.body["data"];
+            let page = client.call(&SEARCH_AUDIT.with(&query))?;
             // The archive is read only if the files of the nodes begin too late.
-            if page["beginnings"][0].is_object() && query["archived"].is_null() {
-                query["archived"] = json!(true);
+            if !page.beginnings.is_empty() && !query.archived {
+                query.archived = true;
                 continue;
             }
 
-            let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
-            count += records.iter().filter(|hit| found(hit["record"].clone())).count();
+            for hit in page.records {
+                count += usize::from(found(hit.record));
+            }
+
             let start = self.start;
             let matters = |time: &str| Timestamp::parse_rfc3339(time).is_none_or(|time| Some(time) > start);
-            for (list, problem) in [
-                ("missing", "could not be searched"),
-                ("damaged", "has damaged records"),
-                ("beginnings", "no longer has the oldest records of the period"),
-            ] {
-                let members = page[list].as_array().into_iter().flatten();
-                let members = members.filter(|member| list != "beginnings" || matters(text(&member["time"])));
-                self.gaps.extend(members.map(|member| format!("node `{}` {problem}", text(&member["name"]))));
+            let missing = page.missing.into_iter().map(|it| (it.name, "could not be searched"));
+            let damaged = page.damaged.into_iter().map(|it| (it.name, "has damaged records"));
+            let late = page.beginnings.into_iter().filter(|it| matters(&it.time));
+            let late = late.map(|it| (it.name, "no longer has the oldest records of the period"));
+            for (name, problem) in missing.chain(damaged).chain(late) {
+                self.gaps.insert(format!("node `{}` {problem}", name.unwrap_or_default()));
             }
-            let removed = page["member_removed"].as_str().filter(|time| matters(time));
+
+            let removed = page.member_removed.filter(|time| matters(time));
             self.gaps.extend(removed.map(|time| format!("a member was removed at {time}, and its records with it")));
-            if page["next"].is_null() || count >= limit {
-                return Ok(page["next"].is_null());
+            if page.next.is_none() || count >= limit {
+                return Ok(page.next.is_none());
             }
-            query["after"] = page["next"].clone();
+            query.after = page.next;
         }
     }
 
@@ -198,7 +205,7 @@ impl Evidence {
                 let mut wanted = batch.to_vec();
                 // A member searches for a limited time, so ask again while that brings more.
                 while !wanted.is_empty() {
-                    let answer = proofs::fetch(session, PROOFS, json!({ "records": wanted }), *stream)?;
+                    let answer = proofs::fetch(session, &wanted, *stream)?;
                     self.keys.extend(answer.keys.iter().cloned());
                     self.gaps.extend(answer.refusals.iter().cloned());
 
@@ -238,5 +245,5 @@ pub(super) fn reference(record: &Value) -> Option<&str> {
 }
 
 fn resolve(session: &Session, body: &ResolveRequest) -> Result<Resolved, CliError> {
-    Ok(session.client()?.plain().post("audit/resolve", body)?.parse_data()?)
+    Ok(session.client()?.plain().call(&RESOLVE_AUDIT_NAMES.with(body))?)
 }

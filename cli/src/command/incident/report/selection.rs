@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::audit::search::SearchRequest;
 use keyward_api::incidents::{Incident, Kind};
 use keyward_core::audit::references::without_name;
 use serde_json::{Value, json};
@@ -35,24 +36,25 @@ impl<'a> Selection<'a> {
     }
 
     /// The search that finds all of them; `None` if there is nothing to search for.
-    pub(super) fn query(&self) -> Option<Value> {
+    pub(super) fn query(&self) -> Option<SearchRequest> {
         let Incident { summary, origins, .. } = self.incident;
+        let refs = Vec::from_iter(self.refs.iter().cloned());
         if summary.kind == Kind::Secret {
-            return (!self.refs.is_empty()).then(|| json!({ "refs": self.refs }));
+            return (!refs.is_empty()).then(|| SearchRequest { refs: Some(refs), ..SearchRequest::default() });
         }
 
         // Reads from before the period count, so the search has no start.
-        let mut query = json!({ "skip_status": true });
+        let mut query = SearchRequest { skip_status: true, ..SearchRequest::default() };
         let any = &origins.as_ref()?.any;
         if any.len() > REFS_MAX {
             return Some(query);
         }
 
-        query["origins"] = json!(any);
-        if !self.refs.is_empty() {
-            query["either"] = json!(true);
-            query["actions"] = json!(CHANGES);
-            query["refs"] = json!((self.refs.len() + any.len() <= REFS_MAX).then_some(&self.refs));
+        query.origins = Some(any.clone());
+        if !refs.is_empty() {
+            query.either = true;
+            query.actions = Some(CHANGES.map(str::to_owned).to_vec());
+            query.refs = (refs.len() + any.len() <= REFS_MAX).then_some(refs);
         }
         Some(query)
     }
