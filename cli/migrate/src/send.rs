@@ -4,14 +4,16 @@ use std::cell::Cell;
 
 use keyward_api::error::Code;
 use keyward_api::import::{
-    Batch, BatchResult, BeginRequest, Hidden, Item, ItemResult, Names, NamesRequest, Outcome, SourceStatus, content,
+    Batch, BeginRequest, Hidden, Item, ItemResult, Names, NamesRequest, Outcome, SourceStatus, content,
 };
+use keyward_api::route::Call;
+use keyward_api::routes::engines::{BEGIN_IMPORT, GET_IMPORT, IMPORT_ITEMS, LIST_IMPORTED_NAMES};
 use keyward_model::Id;
 use keyward_model::secret_uri::covers;
-use keyward_sdk::{Client, Error as ClientError, Response};
+use keyward_sdk::{Client, Error as ClientError};
 use keyward_snapshot::Snapshot;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
 use super::item::{ImportItem, State};
@@ -26,8 +28,8 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Sender<'a> {
     /// `None` while the server is not initialised, in which case every item is new.
     client: Option<Client>,
-    /// `sys/import/<source>`.
-    path: String,
+    /// The id of the cluster that made the snapshot.
+    source: String,
     /// The `-replace` paths, each with whether it has matched an item.
     replace: Vec<(&'a str, Cell<bool>)>,
     /// Whether the server only reports what would happen.
@@ -91,7 +93,7 @@ impl<'a> Sender<'a> {
         let source = [&snapshot.info().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
         let source = source.ok_or(Error::Snapshot("the snapshot has no cluster ID".into()))?;
         let replace = replace.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
-        Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), replace, dry_run: true })
+        Ok(Self { client, source: source.to_uuid().to_string(), replace, dry_run: true })
     }
 
     /// Sets the client once the server is initialised.
@@ -108,8 +110,8 @@ impl<'a> Sender<'a> {
         let address = &client.target().address.value;
         let unknown =
             || Error::Blocked(format!("{address} cannot import a Vault snapshot\nis it a Keyward of this release?"));
-        match client.get(&self.path, &[]) {
-            Ok(Some(response)) => data(&response),
+        match client.find(&GET_IMPORT.at([&self.source], &())) {
+            Ok(Some(status)) => Ok(status),
             Ok(None) => Err(unknown()),
             Err(ClientError::Refused(refusal)) if refusal.status == 404 => Err(unknown()),
             Err(ClientError::Refused(refusal)) if refusal.status == 403 => Err(Error::Blocked(format!(
@@ -138,7 +140,7 @@ impl<'a> Sender<'a> {
     /// The server rejects the request.
     pub(super) fn begin(&mut self, begin: &BeginRequest) -> Result<(), Error> {
         self.dry_run = false;
-        self.post("", begin).map(drop)
+        self.call(&BEGIN_IMPORT.at([&self.source], begin))
     }
 
     /// Fetches the names of previously imported items, with their mount's path and engine.
@@ -149,7 +151,7 @@ impl<'a> Sender<'a> {
         let mut all = Names::default();
         while self.client.is_some() {
             let request = NamesRequest { mount: uuid.map(str::to_owned), after: all.next.take() };
-            let mut page: Names = data(&self.post("/names", &request)?)?;
+            let mut page = self.call(&LIST_IMPORTED_NAMES.at([&self.source], &request))?;
             all.names.append(&mut page.names);
             all = Names { names: all.names, ..page };
             if all.next.is_none() {
@@ -169,7 +171,7 @@ impl<'a> Sender<'a> {
         let name = format!("sys/policies/acl/{name}");
 
         // The server is asked by the dry run of an empty policy, which a real run would store.
-        let probe = Item { name, content: Some(&content), values: Vec::new(), more: false, overwrite: false };
+        let probe = Item { name, content: Some(raw(&content)), values: Vec::new(), more: false, overwrite: false };
         assert!(self.dry_run);
         Ok(self.batch(&Scope::default(), vec![probe])?.iter().any(|done| done.outcome == Outcome::Taken))
     }
@@ -221,9 +223,9 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn item<'t>(&self, scope: &Scope, entry: &'t ImportItem, values: &[(u64, Hidden)]) -> Item<&'t Value> {
+    fn item(&self, scope: &Scope, entry: &ImportItem, values: &[(u64, Hidden)]) -> Item {
         let entry_name = scope.display_name(entry);
-        let content = if let State::Send { content, .. } = &entry.state { Some(content) } else { None };
+        let content = if let State::Send { content, .. } = &entry.state { Some(raw(content)) } else { None };
         let mut overwrite = false;
         for (_, named) in self.replace.iter().filter(|(path, _)| covers(path, &entry_name)) {
             named.set(true);
@@ -233,7 +235,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends one batch, splitting it in half if it exceeds the server's limits.
-    fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<ItemResult>, Error> {
+    fn batch(&self, scope: &Scope, items: Vec<Item>) -> Result<Vec<ItemResult>, Error> {
         let count = items.len();
         let all = |outcome, note: Option<String>| Ok(vec![ItemResult::new(outcome, note); count]);
         if self.client.is_none() || count == 0 {
@@ -242,12 +244,9 @@ impl<'a> Sender<'a> {
 
         let planned = if self.dry_run { scope.planned.clone() } else { None };
         let mut batch = Batch { mount: scope.uuid.clone(), planned, dry_run: self.dry_run, items };
-        match self.post("/items", &batch) {
-            Ok(response) => response
-                .data::<BatchResult>()
-                .map(|result| result.items)
-                .filter(|done| done.len() == count)
-                .ok_or(ClientError::Unexpected("the results do not match the items".into()).into()),
+        match self.call(&IMPORT_ITEMS.at([&self.source], &batch)) {
+            Ok(result) if result.items.len() == count => Ok(result.items),
+            Ok(_) => Err(ClientError::Unexpected("the results do not match the items".into()).into()),
             Err(Error::Client(ClientError::Refused(refusal))) if refusal.status == 404 && scope.uuid.is_some() => {
                 all(Outcome::Refused, Some(format!("{} is not here", scope.path)))
             }
@@ -264,9 +263,9 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn post(&self, below: &str, body: &impl Serialize) -> Result<Response, Error> {
+    fn call<Out: DeserializeOwned>(&self, call: &Call<Out>) -> Result<Out, Error> {
         let client = self.client.as_ref().ok_or(Error::Blocked("the server is not initialised".into()))?;
-        Ok(client.post(&format!("{}{below}", self.path), body)?)
+        Ok(client.call(call)?)
     }
 }
 
@@ -274,6 +273,7 @@ fn size(values: &[(u64, Hidden)]) -> usize {
     values.iter().map(|(_, value)| value.expose().len()).sum()
 }
 
-fn data<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
-    Ok(response.data().ok_or_else(|| ClientError::Unexpected("it is not an import response".into()))?)
+#[expect(clippy::expect_used, reason = "a `Value` is JSON")]
+fn raw(content: &Value) -> Box<RawValue> {
+    to_raw_value(content).expect("it is JSON")
 }

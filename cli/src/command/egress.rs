@@ -8,11 +8,13 @@ mod services;
 mod test;
 
 use clap::{Args, Subcommand};
-use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_api::egress::{RemovalQuery, Rule, RuleChange, RuleStatus};
+use keyward_api::route::Call;
+use keyward_api::routes::execute::{GET_EGRESS_RULES_AT_PATH, REMOVE_EGRESS_RULES_AT_PATH, SET_EGRESS_RULES_AT_PATH};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error, Response};
+use keyward_sdk::Client;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -78,7 +80,7 @@ fn resolve(client: &Client, name: &str) -> Result<String, CliError> {
 }
 
 fn status(client: &Client, path: &str) -> Result<RuleStatus, CliError> {
-    data(client.get(&route(path), &[]))
+    send(client, &GET_EGRESS_RULES_AT_PATH.at([path], &()))
 }
 
 /// Sets the list that `edit` returns, or removes the path's own list for `None`. Starts again if somebody else has
@@ -96,13 +98,14 @@ fn update(
         let version = before.own.as_ref().map_or(0, |own| own.version);
         let response = match edit(&before)? {
             Some(rules) => force.send(|force| {
-                client.put(&route(path), &RuleChange { rules: rules.clone(), cas: Some(version), force }).map(Some)
+                let change = RuleChange { rules: rules.clone(), cas: Some(version), force };
+                send(client, &SET_EGRESS_RULES_AT_PATH.at([path], &change))
             }),
-            None => client.delete(&route(path), &[("cas", &version.to_string())]).map_err(CliError::from),
+            None => send(client, &REMOVE_EGRESS_RULES_AT_PATH.at([path], &RemovalQuery { cas: Some(version) })),
         };
         match response {
             Err(CliError::Refused(refusal)) if refusal.status == 409 && attempts.next().is_some() => {}
-            response => return Ok(Changed { before, after: data(Ok(response?))? }),
+            response => return Ok(Changed { before, after: response? }),
         }
     }
 }
@@ -114,14 +117,10 @@ fn report(session: &mut Session, status: &RuleStatus, message: &str) -> Result<(
     session.output.print_result(&document, message)
 }
 
-fn route(path: &str) -> String {
-    format!("sys/egress/{path}")
-}
-
-/// Reads a response strictly: writing back a rule without a member that this release lacks could widen it.
-fn data<T: DeserializeOwned>(response: Result<Option<Response>, Error>) -> Result<T, CliError> {
-    let response = response?.ok_or_else(|| CliError::missing_field("data"))?;
-    serde_json::from_str(&response.body["data"].to_string())
+/// A rule with a member that this release lacks is an error, because writing it back without that could widen it.
+fn send<Out: DeserializeOwned>(client: &Client, call: &Call<Out>) -> Result<Out, CliError> {
+    let response = client.send_encoded(&call.request)?;
+    call.read(&response.body)
         .map_err(|_| CliError::Unexpected("this release cannot read these rules; upgrade it".into()))
 }
 

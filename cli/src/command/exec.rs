@@ -7,8 +7,10 @@ mod show;
 
 use clap::Subcommand;
 use keyward_api::error::Code;
-use keyward_api::execute::{Answer, DryRun};
-use keyward_sdk::Fault;
+use keyward_api::execute::{CallQuery, CallResult};
+use keyward_api::route::WithQuery;
+use keyward_api::routes::execute::EXECUTE;
+use keyward_sdk::{Fault, Reply};
 
 use super::Session;
 use crate::error::{CliError, lower, server_hints};
@@ -49,17 +51,13 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
     show::check_field(session, request.dry_run)?;
 
-    let response = client.post("execute", &request).map_err(|error| explain(error.into()))?;
-    if request.dry_run {
-        return show::dry_run(session, &response.body, &response.parse::<DryRun>()?);
+    let input = WithQuery { query: CallQuery::default(), body: request };
+    let Reply { message, response } =
+        client.call_for_reply(&EXECUTE.with(&input)).map_err(|error| explain(error.into()))?;
+    match message {
+        CallResult::DryRun(result) => show::dry_run(session, &response.body, &result),
+        CallResult::Made(answer) => show::answer(session, &input.body, &response.body, &answer),
     }
-    let answer = response.parse::<Answer>()?;
-
-    // A missing status would read as 0, which means success.
-    if answer.execution_id.is_empty() || response.body["status"].is_null() {
-        return Err(CliError::Unexpected("it is not the result of a call".into()));
-    }
-    show::answer(session, &request, &response.body, &answer)
 }
 
 /// Tells a failure of the target from one of the server, and says if the call may have been made.

@@ -5,21 +5,22 @@
 
 mod open;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use keyward_api::migration::{MigrationPlan, MigrationStatus};
+use keyward_api::migration::{
+    EngineSettings, MigrationRequest, MigrationResult, MigrationState as State, MigrationStatus, MigrationStep as Step,
+};
+use keyward_api::routes::engines::{GET_MIGRATION, START_MIGRATION_STEP};
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
-use crate::shared::responses::{read_data, split_data};
-use crate::terminal::cells::{cell_of, number};
+use crate::terminal::cells::cell_of;
 use crate::terminal::output::duration;
 use crate::terminal::text::trim;
 
@@ -79,42 +80,38 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     let (step, mount, force) = match command {
         Command::Open(arguments) => return open::run(session, arguments),
         Command::Plan(of) => return plan(session, &client, trim(&of.mount)),
-        Command::Copy(of) => ("copy", &of.mount, Force::default()),
-        Command::Verify(of) => ("verify", &of.mount, Force::default()),
-        Command::Switch { back, mount, force } => (if *back { "back" } else { "switch" }, mount, *force),
-        Command::Cancel(of) => ("cancel", &of.mount, Force::default()),
-        Command::Finish { mount, force } => ("finish", mount, *force),
+        Command::Copy(of) => (Step::Copy, &of.mount, Force::default()),
+        Command::Verify(of) => (Step::Verify, &of.mount, Force::default()),
+        Command::Switch { back, mount, force } => (if *back { Step::Back } else { Step::Switch }, mount, *force),
+        Command::Cancel(of) => (Step::Cancel, &of.mount, Force::default()),
+        Command::Finish { mount, force } => (Step::Finish, mount, *force),
     };
 
     let mount = trim(mount);
-    let body = |force| if force { json!({ "step": step, "force": true }) } else { json!({ "step": step }) };
-    let (begun, _) = split_data::<MigrationStatus>(force.send(|force| client.post(&path(mount), &body(force)))?)?;
-    let (mut state, document) = follow(session, &client, mount)?;
+    let start = |force| client.call(&START_MIGRATION_STEP.at([mount], &MigrationRequest { step, force }));
+    let begun = force.send(start)?;
+    let mut state = follow(session, &client, mount)?;
     // Before the switch, only the response that starts the step has the store's settings.
-    if step == "verify" {
+    if let (Step::Verify, MigrationResult::Status(begun)) = (step, begun) {
         state.settings = begun.settings;
     }
-    conclude(session, step, mount, &state, &document)
+    conclude(session, step, mount, &state)
 }
 
-fn path(mount: &str) -> String {
-    format!("sys/mounts/{mount}/migration")
-}
-
-/// Shows progress until the step ends. Returns the final status, both decoded and as sent.
-fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(MigrationStatus, Value), CliError> {
+/// Shows progress until the step ends, and returns the final status.
+fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<MigrationStatus, CliError> {
     let began = Instant::now();
     let mut trouble = None;
     loop {
-        let (state, document) = read_data::<MigrationStatus>(client, &path(mount))?.unwrap_or_default();
-        let doing = match state.state.as_deref().unwrap_or_default() {
-            "copying" => "copied",
-            "verifying" => "compared",
-            "switching" => "checked",
-            "returning" | "cancelling" | "finishing" => "",
-            _ => {
+        let state = client.call(&GET_MIGRATION.at([mount], &()))?;
+        let doing = match state.state {
+            State::Copying => "copied",
+            State::Verifying => "compared",
+            State::Switching => "checked",
+            State::Returning | State::Cancelling | State::Finishing => "",
+            State::None | State::Copied | State::Verified | State::Switched => {
                 session.output.progress("");
-                return Ok((state, document));
+                return Ok(state);
             }
         };
 
@@ -130,7 +127,7 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
         session.output.progress(&match doing {
             "" => format!("running for {took}"),
             doing => {
-                format!("{doing} {} secrets, {} versions, in {took}", number(state.secrets), number(state.versions))
+                format!("{doing} {} secrets, {} versions, in {took}", state.secrets, state.versions)
             }
         });
         pause(POLL_INTERVAL);
@@ -138,63 +135,60 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
 }
 
 /// Prints the result and the next step.
-fn conclude(
-    session: &mut Session,
-    step: &str,
-    mount: &str,
-    state: &MigrationStatus,
-    document: &Value,
-) -> Result<(), CliError> {
+fn conclude(session: &mut Session, step: Step, mount: &str, state: &MigrationStatus) -> Result<(), CliError> {
     let notes: Vec<_> = state.notes.iter().map(|note| vec![cell_of(&note.path), cell_of(&note.what)]).collect();
-    let [secrets, versions, more] = [state.secrets, state.versions, state.notes_in_all].map(Option::unwrap_or_default);
+    let MigrationStatus { secrets, versions, notes_in_all: more, .. } = *state;
     if !notes.is_empty() {
-        session.output.rows(&document["notes"], &["Secret", "What"], &notes)?;
+        session.output.rows(&json!(state.notes), &["Secret", "What"], &notes)?;
         if more > notes.len() as u64 {
             session.output.hint(&format!("and {} more", more - notes.len() as u64));
         }
     }
 
-    let is = |wanted: &str| state.state.as_deref() == Some(wanted);
-    let settings =
-        |label: &str| settings_text(&state.settings).map_or_else(String::new, |text| format!("\n{label}: {text}"));
+    let is = |wanted| state.state == wanted;
+    let settings = |label: &str| {
+        state.settings.as_ref().map(settings_text).map_or_else(String::new, |text| format!("\n{label}: {text}"))
+    };
     let text = match step {
-        "copy" if is("copied") => format!(
+        Step::Copy if is(State::Copied) => format!(
             "{mount}/ is copied; secrets: {secrets}, versions: {versions}, secrets new or changed: {}\nnext: keyward migrate verify {mount}",
-            state.copied.unwrap_or_default()
+            state.copied
         ),
-        "verify" if is("verified") && more == 0 => format!(
+        Step::Verify if is(State::Verified) && more == 0 => format!(
             "the copy of {mount}/ equals the store; secrets compared: {secrets}{}\nnext: keyward migrate switch {mount}",
             settings("engine settings that the switch carries over")
         ),
-        "verify" if is("verified") => {
+        Step::Verify if is(State::Verified) => {
             session.output.hint(&format!(
                 "secrets that differ from the store: {more} of {secrets}\nnext: keyward migrate copy {mount}"
             ));
             return Err(CliError::Quiet(EXIT_DIFFERENT));
         }
-        "switch" if is("switched") => format!(
+        Step::Switch if is(State::Switched) => format!(
             "{mount}/ is now served by Keyward; secrets: {secrets}{}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}",
             settings("engine settings")
         ),
-        "back" if is("copied") => {
+        Step::Back if is(State::Copied) => {
             format!(
                 "{mount}/ is served from its store again\nnext: keyward migrate switch {mount}, or keyward migrate cancel {mount}"
             )
         }
-        "back" if is("switched") => {
+        Step::Back if is(State::Switched) => {
             session.output.hint(&format!(
                 "nothing was changed; conflicting secrets: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
             ));
             return Err(CliError::Quiet(EXIT_DIFFERENT));
         }
-        "cancel" if is("none") => format!("removed what was copied of {mount}/; it is served from its store as before"),
-        "finish" if is("none") => {
+        Step::Cancel if is(State::None) => {
+            format!("removed what was copied of {mount}/; it is served from its store as before")
+        }
+        Step::Finish if is(State::None) => {
             format!(
                 "{mount}/ stays here; Keyward has deleted the connection settings of the store, which can be shut down"
             )
         }
         _ => {
-            let state = cell_of(&state.state);
+            let state = state.state.name();
             return Err(CliError::Unexpected(format!(
                 "another client started a different step: {mount}/ is `{state}` now"
             )));
@@ -203,10 +197,10 @@ fn conclude(
     session.output.print_status(&text)
 }
 
-/// The settings as `keyward write` takes them, if there are any.
-fn settings_text(settings: &BTreeMap<String, Value>) -> Option<String> {
+/// The settings as `keyward write` takes them.
+fn settings_text(settings: &EngineSettings) -> String {
     let pairs = settings.iter().map(|(name, value)| format!("{name}={}", value.to_string().trim_matches('"')));
-    (!settings.is_empty()).then(|| printable(&pairs.collect::<Vec<_>>().join(" ")))
+    printable(&pairs.collect::<Vec<_>>().join(" "))
 }
 
 fn size(bytes: u64) -> String {
@@ -218,21 +212,24 @@ fn size(bytes: u64) -> String {
 }
 
 fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliError> {
-    let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?)?;
+    let request = MigrationRequest { step: Step::Plan, force: false };
+    let MigrationResult::Plan(plan) = client.call(&START_MIGRATION_STEP.at([mount], &request))? else {
+        return Err(CliError::Unexpected("it is not the plan of a migration".into()));
+    };
     let more = if plan.complete { "" } else { "more than " };
     let [stay, lacking] = [&plan.stay_behind, &plan.lacking].map(|list| list.iter().map(cell_of).collect::<Vec<_>>());
 
     let mut details = vec![
-        ("Secrets", format!("{more}{}", number(plan.secrets))),
-        ("Versions", format!("about {}", number(plan.versions))),
-        ("Size", format!("about {}", size(plan.bytes.unwrap_or_default()))),
+        ("Secrets", format!("{more}{}", plan.secrets)),
+        ("Versions", format!("about {}", plan.versions)),
+        ("Size", format!("about {}", size(plan.bytes))),
     ];
-    details.extend(settings_text(&plan.settings).map(|text| ("Engine settings", text)));
-    if let Some(count @ 1..) = plan.own_settings {
+    details.extend(plan.settings.as_ref().map(|settings| ("Engine settings", settings_text(settings))));
+    if let count @ 1.. = plan.own_settings {
         details.push(("Own settings", format!("about {count} secrets, which keep them")));
     }
 
-    if let Some(count @ 1..) = plan.deleted_versions {
+    if let count @ 1.. = plan.deleted_versions {
         details.push((
             "Stay behind",
             format!("values of deleted versions, about {count}, unless they are undeleted first"),
@@ -245,7 +242,7 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
     if !lacking.is_empty() {
         details.push(("Keyward lacks", lacking.join(", ")));
     }
-    session.output.print_details(&document, &details)?;
+    session.output.print_details(&json!(plan), &details)?;
 
     let next = if lacking.is_empty() {
         format!("next: keyward migrate copy {mount}")

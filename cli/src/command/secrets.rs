@@ -129,7 +129,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             }
 
             match arguments.elsewhere.body(&arguments.engine)? {
-                Some(store) => body["store"] = store,
+                Some(store) => body["store"] = json!(store),
                 None if matches!(&*arguments.engine, "openbao" | "hashicorp") => {
                     let flags = "-store=URL -store-mount=MOUNT -role-id=ID -secret-id=-";
                     let path = quoted(path);

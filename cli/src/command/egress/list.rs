@@ -1,13 +1,14 @@
 //! `egress list`: the rules that apply to a secret, or those in a folder.
 
-use keyward_api::egress::{ResponseMode, Rule, RuleList, RulePage};
+use keyward_api::egress::{ResponseMode, Rule, RuleList, RuleQuery};
+use keyward_api::routes::execute::LIST_EGRESS_RULES;
 use keyward_egress::rule::Destination;
 use keyward_model::OrderBy as _;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 use serde_json::json;
 
-use super::{data, resolve, status};
+use super::{resolve, send, status};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses::all_pages;
@@ -46,8 +47,9 @@ pub(super) fn run(session: &mut Session, client: &Client, name: Option<&str>) ->
 }
 
 fn below(client: &Client, prefix: &str) -> Result<Vec<RuleList>, CliError> {
-    all_pages(&[("prefix", Some(prefix))], |query| {
-        let page: RulePage = data(client.get("sys/egress-rules", query))?;
+    all_pages(|after| {
+        let query = RuleQuery { prefix: Some(prefix.to_owned()), after, limit: None };
+        let page = send(client, &LIST_EGRESS_RULES.with(&query))?;
         Ok((page.lists, page.next))
     })
 }

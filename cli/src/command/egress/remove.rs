@@ -2,11 +2,12 @@
 
 use clap::Args;
 use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_api::routes::execute::SET_EGRESS_RULES_AT_PATH;
 use keyward_egress::rule::Destination;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Client;
 
-use super::{Changed, Name, data, own_rules, report, resolve, route, update};
+use super::{Changed, Name, own_rules, report, resolve, send, update};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
@@ -33,8 +34,7 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
     {
         // While the remote decision point is down, the rules cannot be read but can be emptied.
         Err(CliError::Refused(refusal)) if arguments.all && refusal.status == 503 => {
-            let response = client.put(&route(&path), &RuleChange::default());
-            let after: RuleStatus = data(response.map(Some))?;
+            let after = send(client, &SET_EGRESS_RULES_AT_PATH.at([&path], &RuleChange::default()))?;
             Changed { before: after.clone(), after }
         }
         changed => changed?,

@@ -1,12 +1,13 @@
 //! `egress test`: whether the rules of a secret allow a destination.
 
 use clap::Args;
-use keyward_api::egress::{TestRequest, TestResult};
+use keyward_api::egress::TestRequest;
+use keyward_api::routes::execute::{GET_EGRESS_RULES_AT_PATH, TEST_EGRESS_RULES};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Refusal};
 use serde_json::json;
 
-use super::{Name, data, resolve, route};
+use super::{Name, resolve};
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -46,15 +47,16 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
     };
 
     let path = resolve(client, &arguments.name.name)?;
-    let response = client.post(&format!("sys/egress-test/{path}"), &request).map_err(|error| match error {
+    let result = client.call(&TEST_EGRESS_RULES.at([&path], &request)).map_err(|error| match error {
         // Policies see a read of the rules, and the hint must name that.
-        Error::Refused(refusal) if refusal.status == 403 => {
-            Error::Refused(Refusal { method: "GET", path: route(&path), ..refusal })
-        }
+        Error::Refused(refusal) if refusal.status == 403 => Error::Refused(Refusal {
+            method: "GET",
+            path: GET_EGRESS_RULES_AT_PATH.at([&path], &()).request.path(),
+            ..refusal
+        }),
         other => other,
-    });
+    })?;
 
-    let result: TestResult = data(response.map(Some))?;
     let [rules_of, rule, code, detail] = [&result.rules_of, &result.rule, &result.code, &result.detail]
         .map(|text| printable(text.as_deref().unwrap_or_default()));
     let message = match (result.allowed, rules_of.as_str()) {

@@ -10,6 +10,7 @@ use std::time::Instant;
 use clap::Args;
 use keyward_api::Hidden;
 use keyward_api::backup::{PasswordCheck, RestoreCheck, Restored, Resumed};
+use keyward_api::routes::engines::CHECK_DATABASE_PASSWORDS;
 use keyward_backup::format::Summary;
 use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_sdk::Client;
@@ -264,7 +265,7 @@ fn check_passwords(session: &mut Session) -> Result<PasswordCheck, CliError> {
     let client = session.client()?.plain();
     let mut remaining = usize::MAX;
     loop {
-        let check: PasswordCheck = client.get_data("sys/database-passwords", &[])?.unwrap_or_default();
+        let check = client.call(&CHECK_DATABASE_PASSWORDS.with(&()))?;
         if !(1..remaining).contains(&check.remaining) {
             return Ok(check);
         }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::error::Code;
+use keyward_api::routes::engines::GET_ENGINES;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
@@ -120,11 +121,11 @@ impl Setup<'_> {
 
     /// Returns the mount's address for verifiers, which fetch CRLs and OCSP responses only with plain HTTP.
     fn plain_address(&mut self, address: &str) -> Result<Option<String>, CliError> {
-        let engines = match self.client.get(keyward_api::engines::PATH, &[]) {
+        let engines = match self.client.find(&GET_ENGINES.with(&())) {
             Err(Error::Refused(refusal)) if refusal.status == 403 => None,
             other => other?,
         };
-        let wanted = match engines.as_ref().and_then(|response| response.body["data"]["pki_url"].as_str()) {
+        let wanted = match engines.as_ref().and_then(|engines| engines.pki_url.as_deref()) {
             Some(listener) => Some(mount_address(self.client, self.mount, Some(listener))?),
             None => address.starts_with("http://").then(|| address.to_owned()),
         };

@@ -1,14 +1,13 @@
 //! `secrets store`: the settings and health of the external store behind a mount.
 
 use clap::Args;
-use keyward_api::mounts::{StoreAuth, StoreInfo, StoreState};
-use keyward_api::parse;
+use keyward_api::mounts::{StoreAuth, StoreChange, StoreState};
+use keyward_api::routes::engines::{CHANGE_STORE, GET_STORE};
+use keyward_api::{Hidden, Nullable};
 use keyward_model::text::printable;
-use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::body::given;
 use crate::terminal::input;
 use crate::terminal::output::text_cell;
 use crate::terminal::text::trim;
@@ -63,41 +62,39 @@ impl StoreFlags {
     ///
     /// # Errors
     /// A file cannot be read, or the secret ID was given on the command line.
-    pub(super) fn body(&self, engine: &str) -> Result<Option<Value>, CliError> {
+    pub(super) fn body(&self, engine: &str) -> Result<Option<StoreChange>, CliError> {
         let is_url = self.store.as_ref().is_none_or(|store| store.contains("://"));
         // `secrets store` does not know the engine, so there the form of the value decides.
         let in_files = matches!(engine, "yaml" | "file") || (engine.is_empty() && !is_url);
-        let location = if in_files { "path" } else { "address" };
+        let ca_cert = self.store_ca_cert.as_deref().map(input::document).transpose()?;
+        let given = |text: Option<&String>| text.map_or(Nullable::Absent, |text| Some(text.clone()).into());
 
-        let mut store = given(json!({
-            location: self.store,
-            "mount": self.store_mount,
-            "namespace": self.store_namespace,
-            "auth_mount": self.store_auth_mount,
-            "role_id": self.role_id,
-            "writable": self.store_writable,
-            "ca_cert": self.store_ca_cert.as_deref().map(input::document).transpose()?.as_deref(),
-        }));
-
-        let secret = match (&self.secret_id, &self.token_file) {
-            (Some(word), _) if word == "-" => Some(("secret_id", input::secret("secret id")?)),
-            (Some(word), _) => {
-                let file = word.strip_prefix('@').ok_or_else(|| {
-                    CliError::Usage(
-                        "a secret id in the arguments is visible in the process list: `-secret-id=-` reads it from \
-                         standard input, `-secret-id=@FILE` from a file"
-                            .into(),
-                    )
-                })?;
-                Some(("secret_id", input::document(file)?))
-            }
-            (None, Some(file)) => Some(("token", input::document(file)?)),
-            (None, None) => None,
+        let secret_id = match self.secret_id.as_deref() {
+            None => None,
+            Some("-") => Some(input::secret("secret id")?),
+            Some(word) => Some(input::document(word.strip_prefix('@').ok_or_else(|| {
+                CliError::Usage(
+                    "a secret id in the arguments is visible in the process list: `-secret-id=-` reads it from \
+                     standard input, `-secret-id=@FILE` from a file"
+                        .into(),
+                )
+            })?)?),
         };
-        if let Some((name, secret)) = secret {
-            store[name] = secret.trim().into();
-        }
-        Ok((store != json!({})).then_some(store))
+        let token = self.token_file.as_deref().map(input::document).transpose()?;
+
+        let store = StoreChange {
+            address: self.store.clone().filter(|_| !in_files),
+            mount: self.store_mount.clone(),
+            namespace: given(self.store_namespace.as_ref()),
+            ca_cert: given(ca_cert.as_deref()),
+            auth_mount: self.store_auth_mount.clone(),
+            role_id: self.role_id.clone(),
+            secret_id: secret_id.map(|text| Hidden::new(text.trim())),
+            token: token.map(|text| Hidden::new(text.trim())),
+            path: self.store.clone().filter(|_| in_files),
+            writable: self.store_writable,
+        };
+        Ok((store != StoreChange::default()).then_some(store))
     }
 }
 
@@ -108,39 +105,39 @@ impl StoreFlags {
 pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let client = session.client()?;
-    let url = format!("sys/mounts/{path}/store");
     if let Some(store) = arguments.elsewhere.body("")? {
-        client.plain().post(&url, &store)?;
+        client.plain().call(&CHANGE_STORE.at([path], &store))?;
         return session.output.print_status(&format!("{path}/ now uses the new store settings"));
     }
 
-    let body = client.get_body(&url, &[])?;
+    let call = GET_STORE.at([path], &());
+    let body = client.send_encoded(&call.request)?.body;
     if session.output.wrapped(&body)? {
         return Ok(());
     }
 
-    let data = &body["data"];
-    let store: StoreInfo = parse(data)?;
+    let data = call.request.message_in(&body);
+    let store = call.read(&body)?;
     let rows = [
         ("address", store.address),
         ("path", store.path),
-        ("writable", data["writable"].as_bool().map(|writable| writable.to_string())),
+        ("writable", store.writable.map(|writable| writable.to_string())),
         ("mount", store.mount),
         ("namespace", store.namespace),
         ("KV version", store.version.map(|version| version.to_string())),
         ("log-in", store.auth.as_ref().map(describe_login)),
-        ("session ends", store.state.as_ref().and_then(|state| state.session_ends.clone())),
-        ("state", store.state.as_ref().map(describe_state)),
+        ("session ends", store.state.session_ends.clone()),
+        ("state", Some(describe_state(&store.state))),
     ];
     session.output.key_values(data, rows.into_iter().filter_map(|(name, value)| Some((name, printable(&value?)))))
 }
 
 fn describe_login(auth: &StoreAuth) -> String {
-    match auth.method.as_deref() {
-        Some("approle") => {
+    match auth.method.as_str() {
+        "approle" => {
             format!("AppRole {} at auth/{}", text_cell(auth.role_id.as_deref()), text_cell(auth.mount.as_deref()))
         }
-        method => text_cell(method),
+        method => text_cell(Some(method)),
     }
 }
 

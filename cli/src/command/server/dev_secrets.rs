@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keyward_api::mounts::StoreChange;
 use keyward_dotenv::Syntax;
 use keyward_model::secret_uri::check_mount;
 use keyward_node::config::Config;
@@ -85,7 +86,8 @@ impl DevSecrets {
             client.delete(&path, &[])?;
         }
 
-        client.post(&path, &json!({ "type": self.kind, "store": { "path": self.name } }))?;
+        let store = StoreChange { path: Some(self.name.to_string()), ..StoreChange::default() };
+        client.post(&path, &json!({ "type": self.kind, "store": store }))?;
         Ok(())
     }
 }

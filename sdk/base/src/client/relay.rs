@@ -9,9 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, EXPECT};
 use keyward_api::error::Code;
-use keyward_api::relay::{
-    DESTINATIONS_PATH, Destinations, DestinationsRequest, Frame, MEDIA_TYPE, PING_INTERVAL, RequestHead, STREAM_PATH,
-};
+use keyward_api::relay::{Destinations, DestinationsRequest, Frame, MEDIA_TYPE, PING_INTERVAL, RequestHead};
+use keyward_api::routes::execute::{EXECUTE_STREAM, LIST_DESTINATIONS};
 use keyward_model::Secret;
 use tokio::sync::oneshot;
 
@@ -38,7 +37,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]; the server refuses a caller who may not use the secret.
     pub fn destinations(&self, request: &DestinationsRequest) -> Result<Destinations, Error> {
-        self.plain().send_read(DESTINATIONS_PATH, &serde_json::json!(request))?.parse()
+        self.plain().call(&LIST_DESTINATIONS.with(request))
     }
 
     /// A relay with this client's address, TLS settings, token and DPoP key. It sends no request yet.
@@ -133,7 +132,7 @@ impl Relay {
 
     async fn open_here(&self, frames: reqwest::Body) -> Result<reqwest::Body, Error> {
         let client = &*self.client;
-        let url = client.url(Method::Post, STREAM_PATH, &[])?;
+        let url = client.url(Method::Post, EXECUTE_STREAM.declaration.path, &[])?;
         let credentials = client.credentials("POST", &url)?;
         let request = self.http.post(url).headers(client.extra.clone()).headers(credentials);
         let sent = request.header(CONTENT_TYPE, MEDIA_TYPE).body(frames).send().await;
@@ -147,9 +146,9 @@ impl Relay {
         }
 
         let bytes = Secret::new(response.bytes().await.map_err(|error| client.unreachable(&error))?.to_vec());
-        Err(match client.interpret(status, &headers, &bytes, Method::Post, STREAM_PATH)? {
+        Err(match client.interpret(status, &headers, &bytes, Method::Post, EXECUTE_STREAM.declaration.path)? {
             Some(_) => Error::Unexpected("the body is not a relayed response".into()),
-            None => client.no_route(Method::Post, STREAM_PATH),
+            None => client.no_route(Method::Post, EXECUTE_STREAM.declaration.path),
         })
     }
 }

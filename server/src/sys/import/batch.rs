@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_api::import::{BatchResult, ITEMS_MAX, ItemResult, Outcome};
+use keyward_api::import::{BatchResult, ITEMS_MAX, Item, ItemResult, Outcome};
 use keyward_api::routes::engines::IMPORT_ITEMS;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
@@ -25,8 +25,6 @@ use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
-use serde_json::value::RawValue;
 
 use crate::sys::mounts::import::{has_local_secret, kept, planned};
 
@@ -39,8 +37,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(6);
 const NAME_BYTES_MAX: usize = 8192;
 /// Sentinel error that discards a command. Never returned to a caller.
 const DISCARDED: Refusal = Refusal::AbsentSilent;
-
-type Item = keyward_api::import::Item<Box<RawValue>>;
 
 /// State of one batch request.
 struct BatchImport<'a> {

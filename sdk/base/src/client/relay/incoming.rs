@@ -10,7 +10,8 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{Response, StatusCode};
 use http_body::{Body, Frame as HttpFrame, SizeHint};
 use keyward_api::error::Codes;
-use keyward_api::relay::{Failure, Frame, Parser, ResponseHead, STREAM_PATH};
+use keyward_api::relay::{Failure, Frame, Parser, ResponseHead};
+use keyward_api::routes::execute::EXECUTE_STREAM;
 
 use crate::{Client, Error, ErrorDetails, Fault, Method, Refusal};
 
@@ -92,7 +93,7 @@ impl RelayBody {
         });
         Error::Refused(Refusal {
             details,
-            ..self.client.refusal(status, Method::Post, STREAM_PATH, vec![detail], None)
+            ..self.client.refusal(status, Method::Post, EXECUTE_STREAM.declaration.path, vec![detail], None)
         })
     }
 

@@ -2,8 +2,9 @@
 
 use askama::Template;
 use futures_util::future::join_all;
-use keyward_api::migration::MigrationStatus;
+use keyward_api::migration::{MigrationState, MigrationStatus};
 use keyward_api::mounts::{MountEntry, MountTable, StoreInfo};
+use keyward_api::routes::engines::{GET_MIGRATION, GET_STORE};
 use keyward_model::OrderBy as _;
 use serde_json::json;
 
@@ -117,16 +118,24 @@ struct Store {
 }
 
 impl Store {
-    fn api_path(&self, part: &str) -> String {
-        format!("{MOUNTS}/{}{part}", self.mount)
+    fn name(&self) -> &str {
+        self.mount.trim_end_matches('/')
+    }
+
+    fn info_path(&self) -> String {
+        GET_STORE.at([self.name()], &()).request.path()
+    }
+
+    fn migration_path(&self) -> String {
+        GET_MIGRATION.at([self.name()], &()).request.path()
     }
 
     /// The command for the step after the migration's present state.
     fn next_step(&self) -> Option<Command> {
-        let step = match self.migration.as_ref()?.as_ref().ok()?.state.as_deref()? {
-            "copied" => "migrate verify",
-            "verified" => "migrate switch",
-            "switched" => "migrate finish",
+        let step = match self.migration.as_ref()?.as_ref().ok()?.state {
+            MigrationState::Copied => "migrate verify",
+            MigrationState::Verified => "migrate switch",
+            MigrationState::Switched => "migrate finish",
             _ => return None,
         };
         Some(Command::new(step).arg(&self.mount))
@@ -148,17 +157,17 @@ pub(super) async fn stores(context: &Context) -> Outcome {
 
 async fn store(context: &Context, mount: &Mount) -> Store {
     let mut store = Store { mount: mount.path.clone(), info: None, migration: None };
-    let info = store.api_path("store");
-    let migration = store.api_path("migration");
+    let info = store.info_path();
+    let migration = store.migration_path();
     let [may_read_info, may_read_migration] = context.permits([("read", &info), ("read", &migration)]).await;
     if mount.entry.provider.is_some() {
-        store.info = Some(read(context, may_read_info, &info).await);
+        store.info = Some(read(context, may_read_info, GET_STORE.at([store.name()], &())).await);
     }
 
     if mount.is_kv() {
-        let status: Result<MigrationStatus, _> = read(context, may_read_migration, &migration).await;
+        let status = read(context, may_read_migration, GET_MIGRATION.at([store.name()], &())).await;
         store.migration =
-            Some(status).filter(|status| !matches!(status, Ok(status) if status.state.as_deref() == Some("none")));
+            Some(status).filter(|status| !matches!(status, Ok(status) if status.state == MigrationState::None));
     }
 
     store

@@ -1,4 +1,4 @@
-//! The egress rules of secrets and folders. Rules stay JSON here, so that no restriction is dropped.
+//! The egress rules of secrets and folders.
 //!
 //! An egress rule names a destination to which the server may send a secret for a program that cannot read it. The API
 //! replaces a path's whole list, so adding or removing one rule reads the list and writes it back with `cas`.
@@ -6,15 +6,17 @@
 use std::net::IpAddr;
 
 use http::Uri;
-use serde_json::{Value, json};
+use keyward_api::egress::{Network, Rule, RuleChange, RuleList, RuleQuery, Scheme};
+use keyward_api::routes::execute::{GET_EGRESS_RULES_AT_PATH, LIST_EGRESS_RULES};
+use serde_json::json;
 
 use super::field::{Field, Input, OTHERS};
 use super::form::{Form, Scope, Submission};
 use super::objects::{List, Row};
 use super::{Kind, Target};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
-use crate::pages::access::listing::{items, text};
+use crate::pages::access::listing::text;
 use crate::pages::secret::optional;
 use crate::paging::ROWS_MAX;
 use crate::reply::{Outcome, Page};
@@ -84,18 +86,17 @@ pub(super) const KINDS: &[Kind] = &[Kind {
 
 pub(super) async fn list(context: &Context) -> Outcome {
     let target = Target::new("egress", "", "")?;
-    let call = Call::get("sys/egress-rules").query("after", context.param("after")).query("limit", ROWS_MAX);
-    let found = optional(context.data::<Value>(call).await)?.unwrap_or_default();
+    let query = RuleQuery { prefix: None, after: context.given("after"), limit: Some(ROWS_MAX) };
+    let found = optional(context.call(LIST_EGRESS_RULES.with(&query)).await)?.unwrap_or_default();
 
     let mut list = List { headings: vec!["Secret or folder", "Hosts", "Set by"], advice: ADVICE, ..List::default() };
-    for one in items(&found["lists"]) {
-        let hosts: Vec<_> = items(&one["rules"]).map(|rule| text(&rule["host"])).collect();
-        let name = text(&one["path"]);
-        let cells = vec![hosts.join(", "), person(text(&one["set_by"]))];
-        list.rows.push(Row { link: target.named(&name).home(), name, cells });
+    for RuleList { path, rules, set_by, .. } in found.lists {
+        let hosts: Vec<_> = rules.into_iter().map(|rule| rule.host).collect();
+        let cells = vec![hosts.join(", "), person(set_by)];
+        list.rows.push(Row { link: target.named(&path).home(), name: path, cells });
     }
 
-    list.next = context.next_page(found["next"].as_str());
+    list.next = context.next_page(found.next);
     let page = Page::new("Egress rules", &list)?.command(Command::new("egress list"));
 
     // The right depends on the secret, which is not known yet.
@@ -104,57 +105,65 @@ pub(super) async fn list(context: &Context) -> Outcome {
 
 async fn allow(context: &Context, mut submission: Submission) -> Outcome {
     let url = text(&submission.take("url"));
-    let mut rule = submission.body.take();
+    let rule = submission.body.take();
     if let Some(part) = ["scheme", "host", "port", "path_prefix"].into_iter().find(|part| rule.get(*part).is_some()) {
         return Err(Failure::invalid(format!("Give {part} as part of the URL, and not under Advanced.")));
     }
 
+    let has_networks = rule.get("cidrs").is_some();
+    let mut rule: Rule =
+        keyward_api::parse(&rule).map_err(|error| Failure::invalid(format!("In the rule, {error}.")))?;
+    if has_networks {
+        rule.network = Network::Private;
+    }
     set_destination(&mut rule, &url).ok_or_else(|| {
         Failure::invalid("The URL must begin with https:// or http://, and have no user, query or fragment.")
     })?;
 
-    let status: Value = context.data(Call::get(&submission.target.path("{object}"))).await?;
-    let rules: Vec<_> = items(&status["own"]["rules"]).cloned().chain([rule]).collect();
-    submission.body = json!({"rules": rules, "cas": status["own"]["version"].as_u64().unwrap_or(0)});
+    let mut change = unchanged_rules(context, &submission).await?;
+    change.rules.push(rule);
+    submission.body = json!(change);
     submission.finish(context).await
 }
 
-/// Writes the parts of `url` into the rule. Returns `None` if a rule cannot have this URL.
-fn set_destination(rule: &mut Value, url: &str) -> Option<()> {
-    let uri: Uri = url.parse().ok()?;
-    let scheme = uri.scheme_str()?;
-    let host = uri.host()?;
-    if url.contains(['?', '#']) || !matches!(scheme, "http" | "https") {
-        return None;
-    }
+/// The change that would leave the path's own rules as they are now. A rule with an unknown member is an error.
+async fn unchanged_rules(context: &Context, submission: &Submission) -> Result<RuleChange, Failure> {
+    let own = context.call(GET_EGRESS_RULES_AT_PATH.at([&submission.target.name], &())).await?.own.unwrap_or_default();
+    Ok(RuleChange { rules: own.rules, cas: Some(own.version), force: false })
+}
 
-    let port: u16 = match uri.authority()?.as_str().strip_prefix(host)? {
-        "" if scheme == "http" => 80,
-        "" => 443,
-        port => port.strip_prefix(':')?.parse().ok()?,
+/// Writes the parts of `url` into the rule. Returns `None` if a rule cannot have this URL.
+fn set_destination(rule: &mut Rule, url: &str) -> Option<()> {
+    let uri: Uri = url.parse().ok()?;
+    let host = uri.host()?;
+    let (scheme, usual_port) = match uri.scheme_str()? {
+        _ if url.contains(['?', '#']) => return None,
+        "http" => (Scheme::Http, 80),
+        "https" => (Scheme::Https, 443),
+        _ => return None,
     };
 
-    let host = host.trim_matches(['[', ']']).to_lowercase();
-    rule["host_ip"] = host.parse::<IpAddr>().is_ok().into();
-    rule["host"] = host.into();
-    rule["scheme"] = scheme.into();
-    rule["port"] = port.into();
-    rule["path_prefix"] = uri.path().into();
-    if rule.get("cidrs").is_some() {
-        rule["network"] = "private".into();
-    }
+    rule.port = match uri.authority()?.as_str().strip_prefix(host)? {
+        "" => usual_port,
+        port => port.strip_prefix(':')?.parse().ok()?,
+    };
+    rule.host = host.trim_matches(['[', ']']).to_lowercase();
+    rule.host_ip = rule.host.parse::<IpAddr>().is_ok();
+    rule.scheme = Some(scheme);
+    rule.path_prefix = Some(uri.path().to_owned());
     Some(())
 }
 
 async fn remove(context: &Context, mut submission: Submission) -> Outcome {
-    let id = submission.take("rule");
-    let status: Value = context.data(Call::get(&submission.target.path("{object}"))).await?;
-    let (removed, kept): (Vec<_>, Vec<_>) = items(&status["own"]["rules"]).partition(|rule| rule["id"] == id);
-    if removed.is_empty() {
-        let ids: Vec<_> = kept.iter().map(|rule| text(&rule["id"])).collect();
+    let id = text(&submission.take("rule"));
+    let mut change = unchanged_rules(context, &submission).await?;
+    if change.rules.iter().all(|rule| rule.id != id) {
+        let ids: Vec<_> = change.rules.iter().map(|rule| rule.id.as_str()).collect();
         return Err(Failure::invalid("This path has no such rule.").with_hint(ids.join(", ")));
     }
-    submission.body = json!({"rules": kept, "cas": status["own"]["version"]});
+
+    change.rules.retain(|rule| rule.id != id);
+    submission.body = json!(change);
     submission.finish(context).await
 }
 
@@ -172,9 +181,9 @@ mod tests {
 
     #[test]
     fn no_part_of_a_url_is_dropped() {
-        let mut rule = json!({});
+        let mut rule = Rule::default();
         assert!(set_destination(&mut rule, "https://API.example.com:8443/v1").is_some());
-        assert_eq!(json!([rule["host"], rule["port"], rule["path_prefix"]]), json!(["api.example.com", 8443, "/v1"]));
+        assert_eq!(json!([rule.host, rule.port, rule.path_prefix]), json!(["api.example.com", 8443, "/v1"]));
         for url in
             ["a.example", "ftp://a.example", "https://u@a.example", "https://a.example:99999", "https://a.example/?q"]
         {

@@ -7,6 +7,7 @@ use keyward_api::egress::{Rule, RuleList, RuleStatus};
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::readers::{SecretReaders, VersionReader};
 use keyward_api::rotations::Rotation;
+use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
 use keyward_api::schedules::{Deadline, RotationStatus, Schedule, ScheduleStatus};
 use serde_json::json;
 
@@ -167,11 +168,12 @@ impl Egress {
 
 pub(super) async fn egress(context: &Context) -> Outcome {
     let place = SecretAddress::of(context).await?;
-    let path = format!("sys/egress/{}", place.path);
+    let call = GET_EGRESS_RULES_AT_PATH.at([&place.path], &());
+    let path = call.request.path();
     if let Some(note) = denied(context, "its egress rules", &path).await {
         return note;
     }
-    let RuleStatus { own, inherited, warnings, .. } = context.data(Call::get(&path)).await?;
+    let RuleStatus { own, inherited, warnings, .. } = context.call(call).await?;
     let may_change = context.may("update", &path).await;
     Reply::fragment(&Egress { place, may_change, is_inherited: own.is_none(), list: own.or(inherited), warnings })
 }
