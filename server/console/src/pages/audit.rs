@@ -8,6 +8,7 @@ mod records;
 mod scan;
 
 use askama::Template;
+use keyward_api::routes::audit::{CHECK_AUDIT_CHAINS, RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
 
 use self::filters::{ACTIONS, Filters, PERIODS};
 use crate::context::Context;
@@ -22,9 +23,9 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("audit-chain", &chain::fragment).of_cluster(),
 ];
 
-const SEARCH: &str = "sys/audit-search";
-const CHAIN: &str = "sys/audit-chain";
-const RESOLVE: &str = "audit/resolve";
+const SEARCH: &str = SEARCH_AUDIT.declaration.path;
+const CHAIN: &str = CHECK_AUDIT_CHAINS.declaration.path;
+const RESOLVE: &str = RESOLVE_AUDIT_NAMES.declaration.path;
 
 #[derive(Template)]
 #[template(path = "audit/page.html")]

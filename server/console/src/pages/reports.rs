@@ -6,9 +6,12 @@ mod rows;
 mod table;
 
 use askama::Template;
-use http::StatusCode;
-use keyward_api::reports::{Denials, PAGE_ROWS_MAX, Report, Summary};
-use serde::de::DeserializeOwned;
+use keyward_api::reports::{CertificatesQuery, Denials, PAGE_ROWS_MAX, PeriodQuery, Report, Summary, UnownedQuery};
+use keyward_api::route::Call;
+use keyward_api::routes::reports::{
+    REPORT_BREAK_GLASS, REPORT_CERTIFICATES, REPORT_DENIED, REPORT_EXPOSURE, REPORT_STALE, REPORT_UNOWNED,
+    REPORT_UNREAD,
+};
 
 use self::chart::Chart;
 use self::query::{Kind, Query};
@@ -16,7 +19,6 @@ use self::rows::{Links, Row};
 use self::table::{BUTTON, Cell, Column};
 use super::browse::is_folder;
 use super::browse::mounts::Mounts;
-use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::export::{EXPORT_ROWS_MAX, Export, Field};
 use crate::reply::{Outcome, Page, Reply};
@@ -64,13 +66,6 @@ struct Rows<'a> {
     next: Option<Link>,
 }
 
-/// Asks for a report. Decoding is strict, so that no other response reads as an empty report.
-pub(super) async fn fetch<R: DeserializeOwned>(context: &Context, call: Call) -> Result<Report<R>, Failure> {
-    let body = context.send(call).await?;
-    keyward_api::try_decode(&body["data"])
-        .ok_or_else(|| Failure::new(StatusCode::BAD_GATEWAY, "The response is not a report."))
-}
-
 /// A report about one principal.
 pub(super) fn principal_link(report: &str, principal: &str) -> Link {
     Link::to("reports").with("report", report).with("principal", principal)
@@ -105,24 +100,34 @@ async fn page(context: &Context) -> Outcome {
 }
 
 async fn report(context: &Context) -> Outcome {
-    use keyward_api::{break_glass, reports as api};
-
-    let query = Query::read(context)?;
+    let query = &Query::read(context)?;
     match query.kind {
-        Kind::ReadsByPrincipal => show::<api::PrincipalReads>(context, &query).await,
-        Kind::ReadsBySecret => show::<api::SecretReads>(context, &query).await,
-        Kind::Denied => show::<Denials>(context, &query).await,
-        Kind::BreakGlass => show::<break_glass::ReportRow>(context, &query).await,
-        Kind::RotationsByOwner => show::<api::OwnerRotations>(context, &query).await,
-        Kind::RotationsBySecret | Kind::Stale => show::<api::SecretAge>(context, &query).await,
-        Kind::Unowned => show::<api::UnownedSecret>(context, &query).await,
-        Kind::Unread => show::<api::UnreadSecret>(context, &query).await,
-        Kind::Certificates => show::<api::IssuedCertificate>(context, &query).await,
-        Kind::Exposure => show::<api::Exposure>(context, &query).await,
+        Kind::ReadsByPrincipal => show(context, query, |it, _| it.reads_by_principal(None)).await,
+        Kind::ReadsBySecret => show(context, query, |it, _| it.reads_by_secret()).await,
+        Kind::Denied => show(context, query, |it, _| REPORT_DENIED.with(&it.denied(false))).await,
+        Kind::BreakGlass => show(context, query, |it, _| REPORT_BREAK_GLASS.with(&it)).await,
+        Kind::RotationsByOwner => show(context, query, |it, _| it.rotations_by_owner()).await,
+        Kind::RotationsBySecret => show(context, query, |it, _| it.rotations_by_secret()).await,
+        Kind::Stale => show(context, query, |it, _| REPORT_STALE.with(&it)).await,
+        Kind::Unowned => {
+            show(context, query, |PeriodQuery { prefix, limit, after, .. }, _| {
+                REPORT_UNOWNED.with(&UnownedQuery { prefix, limit, after })
+            })
+            .await
+        }
+        Kind::Unread => show(context, query, |it, _| REPORT_UNREAD.with(&it)).await,
+        Kind::Certificates => {
+            show(context, query, |PeriodQuery { prefix, limit, .. }, _| {
+                REPORT_CERTIFICATES.with(&CertificatesQuery { prefix, limit, ..CertificatesQuery::default() })
+            })
+            .await
+        }
+        Kind::Exposure => show(context, query, |it, principal| REPORT_EXPOSURE.with(&it.exposure(principal))).await,
     }
 }
 
-async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
+/// `call` makes the request from the filters and the principal.
+async fn show<R: Row>(context: &Context, query: &Query<'_>, call: fn(PeriodQuery, &str) -> Call<Report<R>>) -> Outcome {
     // The API's cursors expire, and a link to a page should not.
     let skip = context.param("skip").parse().unwrap_or(0).min(PAGE_ROWS_MAX - PAGE_ROWS);
     let is_filtered = query.kind != Kind::Exposure && !query.principal.is_empty();
@@ -132,7 +137,7 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
         true => EXPORT_ROWS_MAX,
         false => CHARTED_ROWS_MAX.max(skip + PAGE_ROWS),
     };
-    let Report { summary, mut rows, next } = fetch::<R>(context, query.call().query("limit", limit)).await?;
+    let Report { summary, mut rows, next } = context.call(call(query.filters(limit), query.principal)).await?;
     let mounts = Mounts::read(context).await?;
 
     let mut total = summary.total;

@@ -9,6 +9,7 @@ mod rotations;
 mod steps;
 
 use askama::Template;
+use keyward_api::routes::audit::GET_AUDIT_SINKS;
 
 use crate::call::Failure;
 use crate::context::Context;
@@ -115,7 +116,7 @@ async fn page(context: &Context) -> Outcome {
         ("read", "sys/backups/status"),
         ("read", "sys/cluster/members"),
         ("read", "sys/seals"),
-        ("read", "sys/audit-sinks"),
+        ("read", GET_AUDIT_SINKS.declaration.path),
     ];
 
     let has_cluster = context.tenant().is_empty() && context.permits(rights).await.contains(&true);

@@ -1,53 +1,25 @@
 //! The state of each member's chain.
 //!
-//! Each member's audit records form a hash chain, which shows if one was changed or removed. These types only carry the
-//! API's response to the template.
+//! Each member's audit records form a hash chain, which shows if one was changed or removed.
 
 use askama::Template;
-use keyward_api::audit::search::Remark;
-use serde::Deserialize;
+use keyward_api::audit::chain::{Chains, MemberChain};
+use keyward_api::audit::search::MissingMember;
+use keyward_api::routes::audit::CHECK_AUDIT_CHAINS;
 
-use super::{CHAIN, member_name};
-use crate::call::Call;
+use super::member_name;
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
 use crate::view::{Count, Time};
 
-#[derive(Default, Deserialize, Template)]
+#[derive(Template)]
 #[template(path = "audit/chain.html")]
-struct Chains {
-    members: Vec<Member>,
-    missing: Vec<Remark>,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    name: String,
-    head: u64,
-    checkpoint: Option<Checkpoint>,
-    checked: Option<Checked>,
-}
-
-#[derive(Deserialize)]
-struct Checkpoint {
-    seq: u64,
-    ts: String,
-}
-
-#[derive(Deserialize)]
-struct Checked {
-    first: u64,
-    last: u64,
-    ok: bool,
-    findings: Vec<Finding>,
-}
-
-#[derive(Deserialize)]
-struct Finding {
-    seq: u64,
-    kind: String,
+struct Table {
+    members: Vec<MemberChain>,
+    missing: Vec<MissingMember>,
 }
 
 pub(super) async fn fragment(context: &Context) -> Outcome {
-    Reply::fragment(&context.data::<Chains>(Call::get(CHAIN)).await?)
+    let Chains { members, missing } = context.call(CHECK_AUDIT_CHAINS.with(&())).await?;
+    Reply::fragment(&Table { members, missing })
 }

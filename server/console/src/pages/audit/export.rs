@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use keyward_api::audit::search::{Page, Remark};
+use keyward_api::audit::search::Page;
 use keyward_api::audit::text::{Label, Names, action, outcome};
 use serde_json::Value;
 
@@ -68,11 +68,15 @@ fn fields(record: &Value, names: &Names) -> Vec<Field> {
 }
 
 fn gaps(found: &Page) -> Vec<String> {
-    let name = |it: &Remark| member_name(it.name.as_deref()).to_owned();
+    let name = |name: &Option<String>| member_name(name.as_deref()).to_owned();
     let mut gaps = Vec::new();
-    gaps.extend(found.missing.iter().map(|it| format!("the records of {} are missing: it {}", name(it), it.why())));
-    gaps.extend(found.damaged.iter().map(|it| format!("damaged lines in the files of {} were skipped", name(it))));
-    gaps.extend(found.beginnings.iter().map(|it| format!("the files of {} begin at {}", name(it), it.time)));
+    gaps.extend(
+        found.missing.iter().map(|it| format!("the records of {} are missing: it {}", name(&it.name), it.why())),
+    );
+    gaps.extend(
+        found.damaged.iter().map(|it| format!("damaged lines in the files of {} were skipped", name(&it.name))),
+    );
+    gaps.extend(found.beginnings.iter().map(|it| format!("the files of {} begin at {}", name(&it.name), it.time)));
     gaps.extend(found.member_removed.iter().map(|time| format!("a member was removed at {time}, with its reads")));
     gaps.extend(found.restored.iter().map(|time| format!("the cluster was restored at {time}")));
     gaps.extend(found.writes_lost_until.iter().map(|time| format!("no member has recorded some writes until {time}")));

@@ -1,8 +1,10 @@
 //! The filters of a search: from the form, and as a link, a request and a command.
 
+use keyward_api::audit::search::SearchRequest;
 use keyward_model::Timestamp;
 use serde_json::{Value, json};
 
+use super::SEARCH;
 use crate::context::Context;
 use crate::view::{Command, Link};
 
@@ -148,30 +150,22 @@ impl<'a> Filters<'a> {
             .with("all", if self.all { "true" } else { "" })
     }
 
-    /// The body of a search, without the references of the secret.
-    pub(super) fn body(&self, after: &str) -> Value {
+    /// The search without the references of the secret.
+    pub(super) fn request(&self, after: &str) -> SearchRequest {
         let (since, until) = self.bounds();
-        let texts = [
-            ("actions", self.action),
-            ("since", &since),
-            ("until", &until),
-            ("accessor", self.accessor),
-            ("subject", self.subject),
-            ("after", after),
-        ];
-
-        let mut body = json!({ "denied": self.denied });
-        for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-            body[name] = json!(text);
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        SearchRequest {
+            actions: given(self.action).map(|actions| actions.split(',').map(str::to_owned).collect()),
+            since: given(&since),
+            until: given(&until),
+            accessor: given(self.accessor),
+            subject: given(self.subject),
+            after: given(after),
+            denied: self.denied,
+            rights: self.rights,
+            skip_status: self.skips_status(),
+            ..SearchRequest::default()
         }
-
-        if self.rights {
-            body["rights"] = json!(true);
-        }
-        if self.skips_status() {
-            body["skip_status"] = json!(true);
-        }
-        body
     }
 
     pub(super) fn command(&self) -> Command {
@@ -179,10 +173,16 @@ impl<'a> Filters<'a> {
 
         // Only the API filters by subject.
         if !self.subject.is_empty() && self.secret.is_empty() {
-            let fields = self.body("");
-            let fields = fields.as_object().into_iter().flatten().filter(|(_, value)| **value != false);
-            return fields.fold(Command::new("write -format=json sys/audit-search"), |command, (name, value)| {
-                command.arg(format!("{name}={}", value.as_str().unwrap_or("true")))
+            let fields = json!(self.request(""));
+            let fields = fields.as_object().into_iter().flatten();
+            return fields.fold(Command::new("write -format=json").arg(SEARCH), |command, (name, value)| {
+                let text = match value {
+                    Value::String(text) => text.as_str(),
+                    // The actions are the only list here.
+                    Value::Array(_) => self.action,
+                    _ => "true",
+                };
+                command.arg(format!("{name}={text}"))
             });
         }
 
@@ -208,15 +208,16 @@ mod tests {
     #[test]
     fn yesterday_is_one_whole_day() {
         let now = Timestamp::parse_rfc3339("2026-03-01T09:30:00Z").unwrap();
-        let body = Filters { secret: "kv/a", action: "read", period: "yesterday", now, ..Filters::default() }.body("");
+        let request =
+            Filters { secret: "kv/a", action: "read", period: "yesterday", now, ..Filters::default() }.request("");
         let since = "2026-02-28T00:00:00Z";
         let until = "2026-03-01T00:00:00Z";
-        assert_eq!(body, json!({ "actions": "read", "denied": false, "since": since, "until": until }));
+        assert_eq!(json!(request), json!({ "actions": ["read"], "since": since, "until": until }));
     }
 
     #[test]
     fn a_search_for_all_reads_leaves_out_lookups_of_tokens() {
-        assert_eq!(Filters { action: "read", ..Filters::default() }.body("")["skip_status"], true);
+        assert!(Filters { action: "read", ..Filters::default() }.request("").skip_status);
         assert!(!Filters { action: "administer", ..Filters::default() }.skips_status());
     }
 }

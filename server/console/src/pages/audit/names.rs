@@ -1,10 +1,10 @@
 //! The names behind the references in records, as far as the person may look them up.
 
+use keyward_api::audit::ResolveRequest;
 use keyward_api::audit::text::{Names, RECORDS_PER_LOOKUP};
-use keyward_api::audit::{ResolveRequest, Resolved};
-use serde_json::{Value, json};
+use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
+use serde_json::Value;
 
-use super::RESOLVE;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::team::directory;
@@ -16,8 +16,9 @@ pub(super) async fn look_up(
     names: &mut Names,
     secret: &str,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
-    let body = context.send(Call::ask(RESOLVE).body(json!(ResolveRequest::of_secret(secret)))).await?;
-    let found: Resolved = keyward_api::parse(&body["data"])?;
+    let call = RESOLVE_AUDIT_NAMES.with(&ResolveRequest::of_secret(secret));
+    let body = context.send(Call::to_route(&call.request)).await?;
+    let found = call.read(&body)?;
     let warnings: Option<Vec<String>> = keyward_api::parse(&body["warnings"])?;
     Ok((names.add_secret(secret, found), warnings.unwrap_or_default()))
 }
@@ -26,7 +27,7 @@ pub(super) async fn look_up(
 pub(super) async fn resolve(context: &Context, names: &mut Names, records: &[&Value]) -> Result<(), Failure> {
     for records in records.chunks(RECORDS_PER_LOOKUP) {
         if let Some(request) = names.next_request(records) {
-            names.add(context.data(Call::ask(RESOLVE).body(json!(request))).await?);
+            names.add(context.call(RESOLVE_AUDIT_NAMES.with(&request)).await?);
         }
     }
 

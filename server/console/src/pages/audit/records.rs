@@ -165,7 +165,7 @@ mod tests {
         let record = json!({ "action": "administer", "event": "SYS_CONFIG", "change": change });
         let hit = Hit { member: None, record };
         let mut names = Names::default();
-        names.resolved.uris.insert("rr1.1.a.0b".into(), Some("keyward+object://sys/hooks/deploy".into()));
+        names.uris.insert("rr1.1.a.0b".into(), Some("keyward+object://sys/hooks/deploy".into()));
         let row = row(&hit, &names);
         assert_eq!((row.action.as_str(), row.what.text.as_str()), ("rotate key", "hook sys/hooks/deploy"));
         assert_eq!(row.same_resource.unwrap().to_string(), "audit?secret=rr1.1.a");

@@ -2,13 +2,14 @@
 
 use keyward_api::audit::search::Page;
 use keyward_api::audit::text::Names;
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_model::secret_uri::Pointer;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::RESOLVE;
 use super::filters::Filters;
 use super::names::{look_up, resolve};
-use super::{RESOLVE, SEARCH};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 
 /// The records of one request, if those of a folder are chosen among them or if they are exported.
@@ -50,17 +51,17 @@ impl<'a> Scan<'a> {
 
     /// The matching records that follow the cursor `after`.
     pub(super) async fn page(&mut self, context: &Context, after: &str, limit: usize) -> Result<Page, Failure> {
-        let mut body = self.filters.body(after);
-        body["limit"] = json!(limit);
+        let mut request = self.filters.request(after);
+        request.limit = Some(limit);
         if self.filters.selects_by_name() {
             // Records have only references, so more are fetched, and chosen below once they have names.
-            body["limit"] = json!(BATCH_RECORDS);
-            body["skip_status"] = json!(true);
+            request.limit = Some(BATCH_RECORDS);
+            request.skip_status = true;
         } else if !self.filters.secret.is_empty() {
-            body["refs"] = json!(self.references);
+            request.refs = Some(self.references.clone());
         }
 
-        let mut found: Page = context.data(Call::ask(SEARCH).body(body)).await?;
+        let mut found = context.call(SEARCH_AUDIT.with(&request)).await?;
         if self.may_resolve {
             let records: Vec<_> = found.records.iter().map(|hit| &hit.record).collect();
             if let Err(failure) = resolve(context, &mut self.names, &records).await {

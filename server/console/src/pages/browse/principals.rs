@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use keyward_api::reports::{Denials, PrincipalReads, Report};
+use keyward_api::reports::{Denials, PeriodQuery};
+use keyward_api::routes::reports::REPORT_DENIED;
 use keyward_model::OrderBy as _;
 
-use crate::call::Call;
 use crate::context::Context;
-use crate::pages::reports::{SEARCHED_ROWS_MAX, explain_link, fetch, principal_link};
+use crate::pages::reports::{SEARCHED_ROWS_MAX, explain_link, principal_link};
 use crate::reply::{Outcome, Reply};
 use crate::view::{Count, Link, Time};
 
@@ -37,10 +37,9 @@ struct Principal<'a> {
 
 pub(super) async fn results(context: &Context) -> Outcome {
     let query = context.param("q");
-    let call = |name: &str| Call::get("sys/reports").segment(name).query("limit", SEARCHED_ROWS_MAX);
-    let denied: Report<Denials> = fetch(context, call("denied")).await?;
-    let matching = call("reads").query("by", "principal").query("containing", query);
-    let reads: Report<PrincipalReads> = fetch(context, matching).await?;
+    let filters = PeriodQuery { limit: Some(SEARCHED_ROWS_MAX), ..PeriodQuery::default() };
+    let denied = context.call(REPORT_DENIED.with(&filters.clone().denied(false))).await?;
+    let reads = context.call(filters.reads_by_principal(Some(query.to_owned()))).await?;
     let wanted = query.to_lowercase();
 
     let mut by_name = BTreeMap::<&str, Principal<'_>>::new();

@@ -2,9 +2,10 @@
 //!
 //! A [`Query`] is read from the page's parameters. It gives the same report as a link, an API call and a command.
 
+use keyward_api::reports::PeriodQuery;
 use keyward_model::Timestamp;
 
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::view::{Command, Link};
 
@@ -238,10 +239,16 @@ impl<'a> Query<'a> {
         (is_counted && is_secret).then(|| if self.kind == Kind::Denied { link.with("denied", true) } else { link })
     }
 
-    pub(super) fn call(&self) -> Call {
-        let call = Call::get("sys/reports").segment(self.kind.name()).query("by", self.kind.by());
-        let call = call.query("since", self.start()).query("prefix", self.prefix).query("owner", self.owner);
-        if self.kind == Kind::Exposure { call.query("principal", self.principal) } else { call }
+    /// The filters as the API takes them, for the first `limit` rows.
+    pub(super) fn filters(&self, limit: usize) -> PeriodQuery {
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        PeriodQuery {
+            since: given(&self.start()),
+            owner: given(self.owner),
+            prefix: given(self.prefix),
+            limit: Some(limit),
+            after: None,
+        }
     }
 
     pub(super) fn command(&self) -> Command {

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use keyward_api::kv::Aliases;
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use serde_json::Value;
 
 use super::place::{SecretAddress, optional, version_param};
@@ -254,7 +255,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let egress = format!("sys/egress/{}", place.path);
     let wanted = [
         ("update", ALLOW),
-        ("update", "sys/audit-search"),
+        ("update", SEARCH_AUDIT.declaration.path),
         ("read", "sys/authz/policies"),
         ("read", egress.as_str()),
         ("update", egress.as_str()),

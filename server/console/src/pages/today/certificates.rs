@@ -1,15 +1,16 @@
 //! Issuers and certificates that end soon and were not replaced.
 
-use keyward_api::reports::{CertificateStatus, IssuedCertificate};
+use keyward_api::reports::{CertificateStatus, CertificatesQuery, IssuedCertificate};
+use keyward_api::routes::reports::REPORT_CERTIFICATES;
 
 use super::{Item, Part, Remark};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
-use crate::pages::reports::fetch;
 use crate::view::{Count, Link, Time, person};
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
-    let report = fetch::<IssuedCertificate>(context, Call::get("sys/reports/certificates").query("due", true)).await?;
+    let query = CertificatesQuery { due: true, ..CertificatesQuery::default() };
+    let report = context.call(REPORT_CERTIFICATES.with(&query)).await?;
     let mut part = Part::new("Certificates", link());
     part.items = report.rows.iter().map(item).collect();
     part.remarks.extend(report.summary.gaps.iter().map(|gap| Remark::Hidden(format!("Certificates: {gap}."))));

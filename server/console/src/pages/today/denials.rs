@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::reports::{Denials, Report};
+use keyward_api::reports::{Denials, DeniedQuery, Report};
+use keyward_api::routes::reports::REPORT_DENIED;
 use keyward_model::{OrderBy as _, Timestamp};
 
 use super::{Item, Part, Remark};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
-use crate::pages::reports::fetch;
 use crate::view::{Count, Link, Time, person};
 
 /// A spike has at least this many denials.
@@ -60,7 +60,8 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
 
 async fn report(context: &Context, since_s: i64) -> Result<Report<Denials>, Failure> {
     let since = Timestamp(0).plus_seconds(since_s).rfc3339();
-    fetch(context, Call::get("sys/reports/denied").query("since", since).query("limit", ROWS_MAX)).await
+    let query = DeniedQuery { since: Some(since), limit: Some(ROWS_MAX), ..DeniedQuery::default() };
+    context.call(REPORT_DENIED.with(&query)).await
 }
 
 /// Compares by principal; the largest spike comes first. `both` covers the recent and the earlier period.
