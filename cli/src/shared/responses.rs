@@ -55,16 +55,14 @@ pub(crate) fn strings(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// The items of all pages of a list. `read` gets `query` and the cursor, and returns the items and the next cursor.
+/// The items of all pages of a list. `read` gets the cursor, and returns the items and the next cursor.
 pub(crate) fn all_pages<T>(
-    query: &[(&str, Option<&str>)],
-    mut read: impl FnMut(&[(&str, &str)]) -> Result<(Vec<T>, Option<String>), CliError>,
+    mut read: impl FnMut(Option<String>) -> Result<(Vec<T>, Option<String>), CliError>,
 ) -> Result<Vec<T>, CliError> {
     let mut all = Vec::new();
     let mut after = None::<String>;
     loop {
-        let given = query.iter().copied().chain([("after", after.as_deref())]);
-        let (items, next) = read(&given.filter_map(|(name, value)| Some((name, value?))).collect::<Vec<_>>())?;
+        let (items, next) = read(after.clone())?;
         all.extend(items);
         match next {
             None => return Ok(all),

@@ -9,7 +9,9 @@ pub(crate) fn check(survey: &Survey, report: &mut Report) {
     match &survey.services {
         None => {}
         // No warning, because the token may have the policy that an earlier release documented.
-        Some(Err(failure)) => report.unknown(Check::Services, &failure.gap("sys/services")),
+        Some(Err(failure)) => {
+            report.unknown(Check::Services, &failure.gap(keyward_api::routes::engines::PROBE_SERVICES.declaration.path))
+        }
         Some(Ok(services)) => {
             for path in &services.unprobed {
                 let what = format!("{path}: only a login names its service; try one");

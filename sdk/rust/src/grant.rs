@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_api::Hidden;
+use keyward_api::routes::execute::EXECUTE;
 use keyward_sdk::GRANT_HEADER;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -65,19 +66,6 @@ struct Issued {
 #[derive(Clone, Deserialize)]
 struct Binding {
     jkt: Option<String>,
-}
-
-/// An [`Answer`] that is complete. All its fields have defaults, so any object would otherwise pass for one.
-#[derive(Deserialize)]
-#[serde(try_from = "Answer")]
-struct Executed(Answer);
-
-impl TryFrom<Answer> for Executed {
-    type Error = &'static str;
-
-    fn try_from(answer: Answer) -> Result<Self, Self::Error> {
-        if answer.execution_id.is_empty() { Err("no `execution_id`") } else { Ok(Self(answer)) }
-    }
 }
 
 impl Client {
@@ -154,9 +142,9 @@ impl Client {
             repeat: Repeat::IfNotTaken,
             proves_key: !request.grants.is_empty(),
             extra_time: Duration::from_millis(request.timeout_ms.unwrap_or(0)).min(CALL_TIME_MAX),
-            ..Request::post("execute", &request)?
+            ..Request::post(EXECUTE.declaration.path, &request)?
         };
-        Ok(self.write::<Executed>(captured, request).await?.0)
+        self.write(captured, request).await
     }
 }
 

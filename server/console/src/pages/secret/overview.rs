@@ -3,6 +3,7 @@
 use askama::Template;
 use keyward_api::kv::Aliases;
 use keyward_api::routes::audit::SEARCH_AUDIT;
+use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
 use serde_json::Value;
 
 use super::place::{SecretAddress, optional, version_param};
@@ -252,7 +253,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
     };
 
     let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
-    let egress = format!("sys/egress/{}", place.path);
+    let read_egress = GET_EGRESS_RULES_AT_PATH.at([&place.path], &());
+    let egress = read_egress.request.path();
     let wanted = [
         ("update", ALLOW),
         ("update", SEARCH_AUDIT.declaration.path),
@@ -261,7 +263,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
         ("update", egress.as_str()),
     ];
     let [may_give, may_audit, sees_rules, sees_egress, may_add_egress] = context.permits(wanted).await;
-    let has_egress = sees_egress && has_egress_rules(context, &egress).await;
+    let has_egress =
+        sees_egress && context.call(read_egress).await.ok().is_none_or(|rules| rules.own.or(rules.inherited).is_some());
 
     let view = Overview {
         place: &place,
@@ -294,12 +297,6 @@ pub(super) async fn page(context: &Context) -> Outcome {
         .action_if(may_give, "Give access", place.link("access"))
         .action_if(may.write, "Set variables", place.link("secret-edit"))
         .reply())
-}
-
-/// After a failure it is true, so that the panel shows the cause.
-async fn has_egress_rules(context: &Context, path: &str) -> bool {
-    let Ok(body) = context.send(Call::get(path)).await else { return true };
-    !body["data"]["own"].is_null() || !body["data"]["inherited"].is_null()
 }
 
 /// The aliases, and the native API's metadata and versions; those are null if it cannot name the secret.
