@@ -72,7 +72,6 @@ pub mod secrets;
 pub mod status;
 pub mod team;
 pub mod tenants;
-pub mod texts;
 pub mod token;
 pub mod transit;
 pub mod unchanged;

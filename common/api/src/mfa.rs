@@ -18,11 +18,11 @@ use crate::Hidden;
 pub const HEADER: &str = "X-Vault-MFA";
 /// The key in `auth.metadata` of a token that can only enrol. Its value is the id of the method to enrol in.
 pub const ENROLMENT_METADATA: &str = "mfa_enrolment_required";
-/// Part of the error (403) for a code that is wrong or was used before. The caller may try another.
+/// The start of the message of `MFA_CODE_WRONG`.
 pub const WRONG_CODE: &str = "the code is wrong or was already used";
-/// Part of the error (403) while a person's codes are refused after too many wrong ones.
+/// The start of the message of `MFA_LOCKED`.
 pub const LOCKED: &str = "too many wrong codes";
-/// Part of the error for a person who has no second factor.
+/// Part of the message for a person who has no second factor.
 pub const NOT_ENROLLED: &str = "no second factor is set up";
 
 /// `POST` a [`Validate`], without a token. Returns the `auth` of the login.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_api::error::Code;
 use keyward_api::leases::IssueRequest;
 use keyward_model::Secret;
 use keyward_sdk::{DpopSigner, Error, Setting, Target, Trust};
@@ -46,18 +47,18 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
     for client in [&mut other, &mut holder] {
         client.put("sys/leases/renew", &json!({ "lease_id": shown["vault_lease_id"] })).expect(403);
     }
-    assert!(is(plain.renew_lease(id, None), "BINDING_DRIFT"));
+    assert!(is(plain.renew_lease(id, None), Code::BINDING_DRIFT));
     let renewed = bound.renew_lease(id, Some(300)).unwrap();
     assert!(renewed.data.is_none() && (298..=300).contains(&renewed.ttl_seconds), "{renewed:?}");
     assert!(bound.renew_lease(id, Some(7200)).unwrap().ttl_seconds <= 3600);
-    assert!(is(bound.renew_lease(id, Some(7200)), "LEASE_MAX_TTL"));
+    assert!(is(bound.renew_lease(id, Some(7200)), Code::LEASE_MAX_TTL));
 
     // Without the right to the role, the holder can only give the lease back.
     token(root, "holder", &[RENEW]);
-    assert!(is(bound.renew_lease(id, Some(60)), "ACCESS_DENIED"));
+    assert!(is(bound.renew_lease(id, Some(60)), Code::ACCESS_DENIED));
     assert!(plain.revoke_lease(id).unwrap());
     assert!(!database.accounts().contains(&account.username));
-    assert!(is(plain.revoke_lease(id), "LEASE_NOT_FOUND"));
+    assert!(is(plain.revoke_lease(id), Code::LEASE_NOT_FOUND));
 }
 
 fn revoking_for_others_needs_the_rights_of_vaults_route(root: &mut Client, mount: &Mount) {
@@ -237,7 +238,7 @@ fn code(response: &Response) -> String {
     response.json()["code"].as_str().map_or_else(|| response.text(), str::to_owned)
 }
 
-fn is<T>(result: Result<T, Error>, code: &str) -> bool {
+fn is<T>(result: Result<T, Error>, code: Code) -> bool {
     matches!(result, Err(Error::Refused(refusal)) if refusal.is(code))
 }
 

@@ -51,7 +51,7 @@ pub(super) fn bound_token_with_key_file(world: &mut World) {
     let created = world.post("auth/token/create", &json!({ "policies": [world.name], "bound_jkt": thumbprint }));
     let token = ("KEYWARD_TOKEN", text(&created["auth"]["client_token"]));
 
-    // A write uses Vault's paths, whose request for a nonce has no code.
+    // A write uses Vault's paths, whose request for a nonce is no problem document.
     let mut app = world.open(&[token.clone(), ("KEYWARD_DPOP_KEY", key.clone())], patient());
     assert_eq!(app.ok("put", json!({ "ref": db, "data": { "password": value(2) } })), 2);
     assert_eq!(app.get(&db)["value"], value(2));
