@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use keyward_api::route::{self, Call, EncodedRequest};
+use keyward_model::secret_uri::escaped;
 use keyward_model::{Id, Secret};
 use keyward_state::Watch;
 use keyward_wire::response::ApiResponse;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Caller, audit_stop, lifecycle, remote, scopes};
@@ -111,6 +115,22 @@ impl Delegate {
         Authorizer::new(worker, &self.session, request, self.sender.proof(), audit)
     }
 
+    /// Like [`Self::send`], for one of Keyward's own routes. It returns the request's id and the route's message.
+    ///
+    /// # Errors
+    /// The request is refused.
+    pub async fn call<Out: DeserializeOwned>(
+        &self,
+        worker: &Worker,
+        call: &Call<Out>,
+        cause: &str,
+    ) -> Result<(Id, Out), Refusal> {
+        let request = &call.request;
+        let body = request.body.as_ref().unwrap_or(&Value::Null);
+        let (id, response) = self.send(worker, (request.route.method.http(), &target_of(request)), body, cause).await?;
+        Ok((id, call.read(&response).map_err(Refusal::internal)?))
+    }
+
     /// Runs a request on this node, and returns its id and the body of its response. `target` is the escaped path and
     /// query after `/v1/`. Audit records get `cause` as their correlation id.
     pub fn send<'a>(
@@ -200,4 +220,15 @@ impl Delegate {
             Box::pin(super::finish(worker, request, &params, &permit, audit, lifecycle::Cancellation::Never));
         finished.await?.ok_or_else(|| Refusal::internal("a delegated request asked for its own task"))
     }
+}
+
+/// The escaped path and query.
+fn target_of(request: &EncodedRequest) -> String {
+    let list = (request.route.method == route::Method::List).then_some(("list", "true"));
+    let mut target = escaped(&request.path());
+    for (index, (name, value)) in list.into_iter().chain(request.query_pairs()).enumerate() {
+        let separator = if index == 0 { '?' } else { '&' };
+        target.push_str(&format!("{separator}{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)));
+    }
+    target
 }
