@@ -338,8 +338,7 @@ impl Head {
 
     /// The native API has no list flags, redirects or normalisation: path and query are passed on unchanged.
     fn read_native(method: &Method, uri: &Uri) -> Result<Self, EarlyResponse> {
-        // `PUT` replaces one property of a secret, or a draft.
-        if *method == Method::PATCH || (*method == Method::PUT && !is_property(uri.path()) && !is_draft(uri.path())) {
+        if *method == Method::PATCH || (*method == Method::PUT && !takes_put(uri.path())) {
             return Err(Refusal::UnknownVerb.into());
         }
         let path = uri.path().strip_prefix("/v1/").map_or_else(|| authzen::path(uri.path()), str::to_owned);
@@ -670,16 +669,11 @@ impl Request {
     }
 }
 
-/// Whether a native path is that of one property of a secret.
-fn is_property(path: &str) -> bool {
-    let below = path.strip_prefix("/v1/secrets/").and_then(|path| path.split_once('/'));
-    matches!(below, Some((_, "owner" | "classification" | "description" | "schedule" | "egress")))
-        || path == "/v1/rotations/schedule"
-}
-
-/// Whether a native path is that of a draft of rules.
-fn is_draft(path: &str) -> bool {
-    path.strip_prefix("/v1/policies/drafts/").is_some_and(|id| !id.contains('/'))
+/// Whether a route of the native API is declared with `PUT` at this path. Only such a request pays for the search.
+fn takes_put(path: &str) -> bool {
+    let Some(path) = path.strip_prefix("/v1/") else { return false };
+    keyward_api::routes::all()
+        .any(|route| route.method == keyward_api::route::Method::Put && !route.is_among_vaults && route.matches(path))
 }
 
 fn decode(raw: &str) -> Result<Cow<'_, str>, EarlyResponse> {

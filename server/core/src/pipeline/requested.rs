@@ -1,12 +1,14 @@
 //! The authorization for the request that the enforcement point permitted. The operation is read from the request, so a handler
 //! cannot supply another version or payload.
 
+use keyward_api::kv::AliasMove;
+use keyward_api::routes::secrets::MOVE_KV_ALIAS;
 use keyward_cedar::Action;
 use keyward_kv::{Expected, MetadataChange, Verb, cas_parameter, to_stored};
 use keyward_model::SecretBytes;
 use keyward_policy::{Operation, Verdict};
-use keyward_wire::fields::{Input, Params};
-use keyward_wire::json::{Kind, Raw};
+use keyward_wire::fields::Params;
+use keyward_wire::json::Raw;
 
 use crate::authorization::rights::Rights;
 use crate::authorization::secret::{
@@ -177,7 +179,7 @@ impl Requested for Change {
                     Self::ForwardMetadata(body(), verb)
                 }
             }
-            ("promote", _) => Self::Lifecycle(set_alias(params)?),
+            ("promote", _) => Self::Lifecycle(set_alias(context.input(&MOVE_KV_ALIAS)?)?),
             ("administer", _) => Self::ForwardConfig(body()),
             _ => return Err(Refusal::internal("the endpoint changes no secret")),
         })
@@ -198,19 +200,15 @@ fn versions(params: &Params<'_>, missing: &'static str) -> Result<Vec<i64>, Refu
     params.ints("versions")?.filter(|numbers| !numbers.is_empty()).ok_or_else(|| Refusal::malformed(missing))
 }
 
-fn set_alias(params: &Params<'_>) -> Result<Lifecycle, Refusal> {
-    let name = params.string("alias")?.filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| Refusal::malformed("`alias` must name the alias to move"))?.into_owned();
-    let version = params.int("version")?.and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0);
-    let version = version.ok_or_else(|| Refusal::malformed("`version` must be the number of a version"))?;
-    let expected = match params.get("expected_previous_version") {
-        None => {
-            return Err(Refusal::malformed(
-                "`expected_previous_version` must be given: the version the alias points to now, or null if it does not exist",
-            ));
-        }
-        Some(Input::Json(raw)) if raw.kind() == Kind::Null => None,
-        Some(_) => params.int("expected_previous_version")?.and_then(|number| u64::try_from(number).ok()),
-    };
+fn set_alias(request: AliasMove) -> Result<Lifecycle, Refusal> {
+    let AliasMove { alias: name, version, expected_previous_version, .. } = request;
+    if name.is_empty() {
+        return Err(Refusal::malformed("`alias` must name the alias to move"));
+    }
+    if version == 0 {
+        return Err(Refusal::malformed("`version` must be the number of a version"));
+    }
+
+    let expected = expected_previous_version.get().copied();
     Ok(Lifecycle::SetAlias { name, version, expected: Expected { version: expected, revision: None }, demote: None })
 }

@@ -18,7 +18,8 @@ mod run;
 
 use std::cell::{Cell, RefCell};
 
-use keyward_api::bulk::{BulkResponse, OperationResult};
+use keyward_api::bulk::{BulkResponse, OperationResult, Status};
+use keyward_api::routes::bulk::RUN_BULK;
 use keyward_core::error::held::{approval_required, change_id};
 use keyward_core::error::{Detail, NoDecision, Problem, Refusal, rotation_active, rotation_id};
 use keyward_core::identity::scopes::Scope::{
@@ -27,6 +28,7 @@ use keyward_core::identity::scopes::Scope::{
 };
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
 use keyward_core::request::input::Query;
 use keyward_core::runtime::idempotency::RequestFingerprint;
@@ -34,7 +36,6 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_secrets::store::Harm;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
 
 use self::budget::Budget;
 use self::decide::{Authorized, BatchAuthorizer, Records};
@@ -52,7 +53,6 @@ pub static API: Engine = Engine {
 
 const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "bulk",
-    pattern: "",
     effect: Effect::Destroys(Safeguard::Approval),
     scopes: ScopeRule::AnyOf(&[
         SecretsWrite,
@@ -68,7 +68,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     audit: AuditSpec::new(EventKind::Bulk, "", "kv2"),
     first_secret: Some(input::first_secret),
     handler: Handler::Async(|context, _| Box::pin(bulk(context))),
-    ..Endpoint::WRITE
+    ..Endpoint::WRITE.serving(&RUN_BULK)
 }];
 
 async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -139,25 +139,24 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let results = run_sequentially(context, &batch, proofs, &records, fingerprint, &budget).await?;
-    // `json!` would copy all results.
-    Ok(ApiResponse::bare(200, &Value::from_iter([("results", results)])))
+    respond(&RUN_BULK, &BulkResponse { results })
 }
 
 /// Runs the operations sequentially.
 async fn run_sequentially(
     context: &Context<'_>,
-    batch: &Batch<'_>,
+    batch: &Batch,
     proofs: Vec<Result<Authorized<'_>, Refusal>>,
     records: &[Records],
     fingerprint: Option<RequestFingerprint>,
     budget: &Budget,
-) -> Result<Vec<Value>, Refusal> {
+) -> Result<Vec<OperationResult>, Refusal> {
     let mut results = Vec::with_capacity(proofs.len());
     let mut stopped = false;
     for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
         let result = match proof {
-            Err(refusal) => failure("refused", &refusal.into()),
-            Ok(_) if stopped => OperationResult { status: "skipped".into(), ..OperationResult::default() },
+            Err(refusal) => failure(Status::Refused, &refusal.into()),
+            Ok(_) if stopped => OperationResult { status: Status::Skipped, ..OperationResult::default() },
             Ok(proof) => {
                 let fingerprint = fingerprint.map(|fingerprint| fingerprint.part(index));
                 let done = Box::pin(run::run_one(&proof, fingerprint.as_ref(), budget)).await;
@@ -178,7 +177,7 @@ async fn run_sequentially(
                     }
                     Err(failed) => {
                         stopped = !batch.continue_on_error || !is_operation_error(&failed.refusal);
-                        failure("failed", &failed)
+                        failure(Status::Failed, &failed)
                     }
                 }
             }
@@ -192,7 +191,7 @@ async fn run_sequentially(
 /// Runs all operations atomically, in one command.
 async fn run_atomically(
     context: &Context<'_>,
-    operations: &[Operation<'_>],
+    operations: &[Operation],
     proofs: &[Authorized<'_>],
     budget: &Budget,
 ) -> Result<ApiResponse, Refusal> {
@@ -246,7 +245,7 @@ async fn run_atomically(
 
             Ok(results)
         },
-        |results| Ok(ApiResponse::bare(200, &json!(BulkResponse { results }))),
+        |results| respond(&RUN_BULK, &BulkResponse { results }),
     );
 
     let written = written.await.map_err(|refusal| {
@@ -290,13 +289,13 @@ fn is_operation_error(refusal: &Refusal) -> bool {
     )
 }
 
-fn failure(status: &str, failed: &Failed) -> OperationResult {
+fn failure(status: Status, failed: &Failed) -> OperationResult {
     let problem = failed.refusal.problem();
     let mut result = OperationResult {
-        status: status.into(),
+        status,
         code: Some(problem.code.into()),
         title: problem.title.into(),
-        stage: failed.stage.unwrap_or_default().into(),
+        stage: failed.stage,
         ..OperationResult::default()
     };
     let text = match &failed.refusal {
@@ -318,6 +317,6 @@ fn failure(status: &str, failed: &Failed) -> OperationResult {
     OperationResult { detail: text.unwrap_or_default(), ..result }
 }
 
-fn labeled(index: usize, operation: &Operation<'_>, result: OperationResult) -> Value {
-    json!(OperationResult { index, op: operation.name().into(), ..result })
+fn labeled(index: usize, operation: &Operation, result: OperationResult) -> OperationResult {
+    OperationResult { index, op: operation.name().into(), ..result }
 }

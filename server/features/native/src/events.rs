@@ -10,12 +10,13 @@ use std::io::Write as _;
 
 use http::{HeaderName, HeaderValue};
 use keyward_api::events::EventDetails;
+use keyward_api::routes::events::WATCH_EVENTS;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::{SecretsRead, SecretsReadMetadata};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler, ScopeRule};
-use keyward_core::request::input::{Query, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::runtime::events::LogPosition;
 use keyward_core::runtime::events::change::{ChangeEvent as Change, Kind};
 use keyward_core::tables::engine::MountPoint;
@@ -37,21 +38,20 @@ pub static API: Engine = Engine {
 
 const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "events.watch",
-    pattern: "",
     scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsReadMetadata]),
     guard: Guard::Authenticated,
     never_stale: true,
     audit: AuditSpec::new(EventKind::SysRead, "read", "events"),
     handler: Handler::Sync(|context, _| watch(context)),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&WATCH_EVENTS)
 }];
 
 /// The client's reconnection delay, in milliseconds.
 const RETRY_MS: u32 = 1000;
 
 fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let query = Query::read(&context.request.query, &["prefix", "types"])?;
-    let uri = match query.get("prefix") {
+    let query = context.input(&WATCH_EVENTS)?;
+    let uri = match query.prefix.as_deref() {
         None => None,
         Some(text) => {
             let form = if text.ends_with('/') { UriForm::Prefix } else { UriForm::Secret };
@@ -59,7 +59,7 @@ fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     };
 
-    let types = query.get("types").into_iter().flat_map(|names| names.split(','));
+    let types = query.types.iter().flat_map(|names| names.split(','));
     let kinds = types.map(|name| Kind::ALL.iter().find(|kind| kind.name() == name).copied());
     let kinds =
         kinds.collect::<Option<_>>().ok_or_else(|| invalid("`types` must be a comma-separated list of event types"))?;
@@ -85,9 +85,7 @@ fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 fn write(message: &Message<'_>, text: &mut Vec<u8>) {
     let written = match message {
         Message::At(position) => write!(text, "retry: {RETRY_MS}\nid: {position}\n\n"),
-        Message::Resync(position) => {
-            event(text, *position, &EventDetails { kind: "resync".into(), ..EventDetails::default() })
-        }
+        Message::Resync(position) => event(text, *position, &EventDetails::resync()),
         Message::Change(position, change, uri) => event(text, *position, &details(change, *uri)),
         Message::Revalidate(position, change) => {
             event(text, *position, &EventDetails { revalidate: Some(true), ..details(change, None) })

@@ -6,3 +6,8 @@ pub mod leases;
 pub mod sdk;
 mod search;
 pub mod secrets;
+
+/// The value of a request, for the scanner of stored JSON.
+fn raw(value: &keyward_api::SecretJson) -> keyward_wire::json::Raw<'_> {
+    keyward_wire::json::Raw::trusted(value.expose().get())
+}

@@ -2,7 +2,7 @@
 
 mod input;
 
-use keyward_api::sdk::REPORT_PATH;
+use keyward_api::routes::sdk::REPORT_CLIENT_STATE;
 use keyward_cedar::Action;
 use keyward_core::authorization::lease::holder_of;
 use keyward_core::authorization::secret::Authorizer;
@@ -11,7 +11,7 @@ use keyward_core::identity::scopes::Scope::{SecretsLease, SecretsRead, SecretsUs
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler, ScopeRule};
-use keyward_core::request::input::{Query, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -34,29 +34,26 @@ pub static API: Engine = Engine {
 
 const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sdk.report",
-    pattern: "report",
     scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
-    verbs: &[Operation::Update],
     guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::SysRead, "report", "sdk"),
     // Libraries report in the background, which must not use up the application's token.
     skips_token_use: Some(|_, _, _| true),
     handler: Handler::Async(|context, _| Box::pin(report(context))),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&REPORT_CLIENT_STATE)
 }];
 
 async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;
-    if caller.rights()?.is_denied(Operation::Update, REPORT_PATH) {
+    if caller.rights()?.is_denied(Operation::Update, REPORT_CLIENT_STATE.declaration.path) {
         return Err(Refusal::Denied);
     }
 
-    Query::read(&context.request.query, &[])?;
     if context.request.wrap_ttl.is_some() {
         return Err(invalid("a report cannot be wrapped"));
     }
 
-    let Input { instance, sequence, client, versions, counts } = input::parse(context.params.body())?;
+    let Input { instance, sequence, client, versions, counts } = input::parse(context.input(&REPORT_CLIENT_STATE)?)?;
     let mut holds = Vec::with_capacity(versions.len());
     for (uri, version) in &versions {
         holds.extend(hold(context, uri, *version)?);

@@ -6,14 +6,15 @@ mod input;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_api::{Null, bulk};
+use keyward_api::bulk;
+use keyward_api::routes::secrets::SEARCH_SECRETS;
 use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorizer, List};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, ScopeRule};
-use keyward_core::request::input::{Query, message};
 use keyward_core::runtime::pause::ensure_resumed;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
@@ -21,30 +22,26 @@ use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::Operation;
 use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore, is_kv1};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use self::input::Search;
 
 /// The search endpoint, below `secrets`.
 pub(crate) const ENDPOINT: Endpoint = Endpoint {
     name: "native.search",
-    pattern: "search",
     scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
-    verbs: &[Operation::Update],
     guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
     first_secret: Some(input::first_secret),
     handler: Handler::Async(|context, _| Box::pin(search(context))),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&SEARCH_SECRETS)
 };
 
 async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let authorizer = context.authorizer()?;
-    Query::read(&context.request.query, &[])?;
 
     let keys = context.keys()?;
     let tables = context.worker.tables()?;
-    let search = Search::read(&keys, message(context.params.body(), Null::Invalid)?)?;
+    let search = Search::read(&keys, context.input(&SEARCH_SECRETS)?)?;
 
     let mounts: Vec<_> = tables.mounts.iter().filter(|it| (it.has_uris() || is_kv1(it)) && search.covers(it)).collect();
     let is_of_store = |refusal: &Refusal| {
@@ -112,7 +109,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     let secrets = page.secrets.iter().map(|(mount, path)| to_match(mount, path, search.prefix.is_some())).collect();
     let next = next.map(|position| keyward_secrets::cursor::seal(&keys, input::cursor_domain(&keys), &position));
-    Ok(ApiResponse::bare(200, &json!(bulk::SearchPage { secrets, unavailable, next })))
+    respond(&SEARCH_SECRETS, &bulk::SearchPage { secrets, unavailable, next })
 }
 
 /// Whether the caller has any right in a mount, and so may know that it exists.

@@ -15,6 +15,7 @@ mod read_params;
 mod route;
 mod write;
 
+use keyward_api::routes::secrets::{CREATE_SECRET, LIST_SECRETS, READ_SECRET};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{
     SecretsAdmin, SecretsDelete, SecretsDestroy, SecretsPromote, SecretsRead, SecretsReadMetadata, SecretsRotate,
@@ -43,24 +44,22 @@ pub static API: Engine = Engine {
     ..Engine::SECRETS
 };
 
-/// The endpoints below `secrets`. [`call`] parses the action from the request and fills in the audit record.
+/// The endpoints below `secrets`. [`call`] parses the action from the request and fills in the audit record. The last
+/// two serve all routes that have a wildcard, since only a parser can tell an id from an environment.
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "native.list", pattern: "", scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]), ..READ },
+    Endpoint { name: "native.list", scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]), ..READ.serving(&LIST_SECRETS) },
     Endpoint {
         name: "native.create",
-        pattern: "",
         effect: Effect::Widens(Safeguard::Approval),
         scopes: ScopeRule::AnyOf(&[SecretsWrite]),
-        ..WRITE
+        ..WRITE.serving(&CREATE_SECRET)
     },
     Endpoint {
         name: "native.read",
-        pattern: "read",
         credential: Some(&credential::VALUE),
         scopes: ScopeRule::AnyOf(&[SecretsRead]),
         family: Some(RouteFamily::NativeRead),
-        verbs: &[Operation::Update],
-        ..READ
+        ..READ.serving(&READ_SECRET)
     },
     search::ENDPOINT,
     Endpoint {

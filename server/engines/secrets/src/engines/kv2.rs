@@ -8,6 +8,7 @@ mod keys;
 pub(super) mod list;
 
 use keyward_api::kv::KEY_HEADER;
+use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
 use keyward_approvals::changes;
 use keyward_core::audit::record::LOCAL_PROVIDER;
 use keyward_core::authorization::secret::{
@@ -105,25 +106,16 @@ const ENDPOINTS: &[Endpoint] = &[
     DESTROY,
     Endpoint {
         name: "kv2.aliases.read",
-        pattern: "aliases/**",
         audit: READ.audit.sampled(),
         handler: Handler::Sync(aliases::show),
-        ..READ
+        ..READ.serving(&LIST_KV_ALIASES)
     },
     Endpoint {
         name: "kv2.aliases.write",
-        pattern: "aliases/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::AliasMoved, "promote"),
-        fields: &[
-            PATH,
-            ALIAS,
-            Field::int("version"),
-            Field::int("expected_previous_version").restricts().checked_by_handler(),
-            Field::bool("force"),
-        ],
         handler: Handler::Async(|context, path| Box::pin(aliases::set(context, path))),
-        ..WRITE
+        ..WRITE.serving(&MOVE_KV_ALIAS)
     },
     READ_CONFIG,
     WRITE_CONFIG,

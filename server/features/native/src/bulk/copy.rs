@@ -7,7 +7,7 @@
 
 use std::cell::RefCell;
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, Stage};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, SecretSettings, VersionSelector, Versions};
 use keyward_core::error::{Problem, Refusal};
@@ -166,7 +166,7 @@ impl<'a> AuthorizedCopy<'a> {
         let mut numbers = Vec::new();
         let mut next = 0;
         let failed =
-            |refusal, numbers: &[u64]| Failed { refusal, stage: (!numbers.is_empty()).then_some("copied_in_part") };
+            |refusal, numbers: &[u64]| Failed { refusal, stage: (!numbers.is_empty()).then_some(Stage::CopiedInPart) };
         // The position after all earlier versions stands for `last`.
         while next <= earlier.len() {
             let value = match earlier.get(next) {
@@ -298,7 +298,7 @@ impl<'a> AuthorizedCopy<'a> {
 
         let sent = SecretStore::send_labels(&self.write, &history.labels, false).await;
         let recorded = SecretStore::record_sent(&self.write, sent).await;
-        recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some("copied_in_part") })
+        recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some(Stage::CopiedInPart) })
     }
 
     /// Whether the source has an expiry, and `destination` stays readable beyond it.
@@ -325,7 +325,7 @@ impl<'a> AuthorizedCopy<'a> {
             let change = Change::DeleteVersions(history.undeleted.into_iter().map(signed).collect());
             run::change(&record_failure(delete, delete.reauthorize(change)).await?, None).await.map(|_| missing)
         };
-        deleted.await.map_err(|refusal| Failed { refusal, stage: Some("copied") })
+        deleted.await.map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })
     }
 
     /// Removes a KV version 1 source that was copied before. That cannot be undone, so the same command compares the two

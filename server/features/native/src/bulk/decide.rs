@@ -80,7 +80,7 @@ pub(super) struct AuthorizedCopy<'a> {
 
 impl Records {
     /// Creates the audit contexts for one operation of the request.
-    pub(super) fn of(context: &Context<'_>, operation: &Operation<'_>) -> Self {
+    pub(super) fn of(context: &Context<'_>, operation: &Operation) -> Self {
         let own =
             AuditContext { extra_records: ExtraRecords::default(), object: None, ..context.audit().borrow().clone() };
         let sources = operation.edit().into_iter().flat_map(Edit::sources).map(|_| RefCell::new(own.clone()));
@@ -141,7 +141,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     /// The operation is denied (and already audited), or no decision can be made.
     pub(super) async fn decide(
         &self,
-        operation: &'a Operation<'_>,
+        operation: &'a Operation,
         records: &'a Records,
         is_repeated: bool,
     ) -> Result<Authorized<'a>, Refusal> {
@@ -182,8 +182,8 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             Operation::Set { uri, value, expected } => {
                 let cas = expected.map(signed);
                 let change = match uri.stored_key() {
-                    Some(key) => Change::set_key(key, to_secret(*value), KeySource::Given, cas),
-                    None => Change::write(to_stored(whole_value(*value).expose()), cas),
+                    Some(key) => Change::set_key(key, to_secret(crate::raw(value)), KeySource::Given, cas),
+                    None => Change::write(to_stored(whole_value(crate::raw(value)).expose()), cas),
                 };
                 (EventKind::VersionCreated, uri, change)
             }
@@ -222,7 +222,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
 
     async fn edit(
         &self,
-        edit: &'a Edit<'a>,
+        edit: &'a Edit,
         records: &'a Records,
         is_repeated: bool,
     ) -> Result<AuthorizedEdit<'a>, Refusal> {

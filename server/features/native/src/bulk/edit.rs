@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, Stage};
 use keyward_api::variables::Existing;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
@@ -56,7 +56,7 @@ impl Turns {
 /// The authorizations for the parts of an edit. The values are authorized once they are known.
 pub(super) struct AuthorizedEdit<'a> {
     /// The request.
-    pub(super) edit: &'a Edit<'a>,
+    pub(super) edit: &'a Edit,
     /// The caller.
     pub(super) caller: Authorizer<'a>,
     /// Writes the edited secret.
@@ -174,7 +174,7 @@ impl<'a> AuthorizedEdit<'a> {
 
         for (name, variable) in &self.edit.variables {
             let (value, source) = match &variable.verb {
-                Verb::Set(value) => (Some(to_secret(*value)), KeySource::Given),
+                Verb::Set(value) => (Some(to_secret(crate::raw(value))), KeySource::Given),
                 Verb::Remove => (None, KeySource::Given),
                 Verb::Generate(kind) => {
                     let text = generator::generate(self.write.worker(), kind)?;
@@ -295,7 +295,9 @@ impl<'a> AuthorizedEdit<'a> {
         }
 
         if let Some(removal) = &removal {
-            Box::pin(run::change(removal, None)).await.map_err(|refusal| Failed { refusal, stage: Some("copied") })?;
+            Box::pin(run::change(removal, None))
+                .await
+                .map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })?;
         }
         Ok(result)
     }

@@ -30,7 +30,7 @@ pub(super) async fn examine(harm: &mut Harm, operation: &Authorized<'_>) -> Resu
         Authorized::Change(change) => harm.note_change(change).await,
         Authorized::Edit(edit) if !edit.edit.is_dry_run => {
             let is_empty =
-                |verb: &Verb<'_>| matches!(verb, Verb::Set(value) if Harm::is_empty(value.text().as_bytes()));
+                |verb: &Verb| matches!(verb, Verb::Set(value) if Harm::is_empty(value.expose().get().as_bytes()));
             let empty =
                 edit.edit.variables.iter().filter(|(_, it)| it.existing == Existing::Replace && is_empty(&it.verb));
             let empty: Vec<_> = empty.map(|(name, _)| name.clone()).collect();

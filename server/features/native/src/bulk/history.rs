@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use keyward_api::bulk::OperationResult;
-use keyward_api::variables::{VariableChange, VariableName};
+use keyward_api::variables::{VariableAuthor, VariableChange, VariableName};
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, SecretOperation as _};
 use keyward_core::error::Refusal;
 use keyward_kv::changes::{self, Cause};
-use keyward_kv::{Attribution, Resolution, SecretRecord, Selector, render};
+use keyward_kv::{Attribution, Client, Resolution, SecretRecord, Selector};
 use keyward_model::Timestamp;
 use keyward_secrets::store::{ReadNames, SecretStore, VariableHistory, VariableNames};
 use serde_json::Value;
@@ -99,7 +99,7 @@ fn entry(change: &changes::VariableChange, record: &SecretRecord, now: Timestamp
         change: if change.is_removed { "removed" } else { "set" }.into(),
         version: change.version,
         time: change.at.rfc3339(),
-        author: change.by.as_deref().and_then(author),
+        author: change.by.as_deref().map(author),
         exact: change.is_exact,
         restorable: is_served(&change.version),
         held_by: [change.version, change.last_version].into_iter().find(is_served),
@@ -108,8 +108,11 @@ fn entry(change: &changes::VariableChange, record: &SecretRecord, now: Timestamp
     }
 }
 
-fn author(by: &Attribution) -> Option<Value> {
-    let mut json = Vec::new();
-    render::attribution(&mut json, Some(by));
-    serde_json::from_slice(&json).ok()
+fn author(by: &Attribution) -> VariableAuthor {
+    VariableAuthor {
+        actor: by.actor.to_string(),
+        client_id: by.client.id(),
+        entity_id: if let Client::Entity(id) = by.client { Some(id.to_uuid()) } else { None },
+        operation: by.operation.name().into(),
+    }
 }

@@ -2,12 +2,10 @@
 
 pub(super) mod edit;
 
-use keyward_api::bulk_operations::{
-    BulkCopy, BulkDelete, BulkDestroy, BulkMove, BulkReadMetadata, BulkRequest, BulkRollback, BulkSet, BulkUndelete,
-};
+use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest, BulkSet};
 use keyward_api::rotations::StartRequest;
-use keyward_api::variables::{BulkDiff, BulkErase, BulkHistory, BulkNames};
-use keyward_api::{Null, Nullable, parse_text};
+use keyward_api::variables::BulkErase;
+use keyward_api::{Null, Nullable, SecretJson};
 use keyward_cedar::Action;
 use keyward_core::authorization::resources::require_kv;
 use keyward_core::authorization::secret::{ReadMetadata, SecretOperation, VersionSelector};
@@ -18,7 +16,7 @@ use keyward_model::secret_uri::{Form, Selector};
 use keyward_rotation::endpoints::input as rotations;
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Object, Raw};
-use serde::de::DeserializeOwned;
+use serde::de::IgnoredAny;
 
 use self::edit::{Edit, SecretName};
 
@@ -30,9 +28,9 @@ const SUPPLIED_VALUES_MAX: usize = 1000;
 const VERSIONS_MAX: usize = 100;
 
 /// A parsed bulk request.
-pub(super) struct Batch<'a> {
+pub(super) struct Batch {
     /// The operations, in order.
-    pub(super) operations: Vec<Operation<'a>>,
+    pub(super) operations: Vec<Operation>,
     /// Whether to run the remaining operations when one is rejected or fails.
     pub(super) continue_on_error: bool,
     /// Whether to apply all operations or none.
@@ -44,11 +42,11 @@ pub(super) struct Batch<'a> {
 }
 
 /// One operation.
-pub(super) enum Operation<'a> {
+pub(super) enum Operation {
     /// Writes a new version, or one key of it.
-    Set { uri: SecretUri, value: Raw<'a>, expected: Option<u64> },
+    Set { uri: SecretUri, value: SecretJson, expected: Option<u64> },
     /// Changes some variables.
-    Edit(Box<Edit<'a>>),
+    Edit(Box<Edit>),
     /// Lists the changes of one variable, or of all.
     History { secret: SecretName, key: Option<String> },
     /// Lists the present variables.
@@ -103,19 +101,21 @@ pub(super) struct Copy {
     pub(super) is_move: bool,
 }
 
-impl<'a> Batch<'a> {
+impl Batch {
     /// Parses a request body.
     ///
     /// # Errors
     /// The body is invalid. Errors in operations are reported by index.
-    pub(super) fn read(body: Option<&'a Object<'a>>) -> Result<Self, Refusal> {
+    pub(super) fn read(body: Option<&Object<'_>>) -> Result<Self, Refusal> {
         const MESSAGE: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
-        let BulkRequest { continue_on_error, atomic, force, purpose, .. } = message(body, Null::Invalid)?;
-        let list = body.and_then(|body| body.get("operations")).ok_or_else(|| invalid(MESSAGE))?;
+        let BulkRequest::<IgnoredAny> { operations: unread, continue_on_error, atomic, force, purpose } =
+            message(body, Null::Invalid)?;
+        if !(1..=OPERATIONS_MAX).contains(&unread.len()) {
+            return Err(invalid(MESSAGE));
+        }
 
-        // One more than the limit shows that a list is too long, without collecting all of it.
-        let list: Vec<_> = list.elements().take(OPERATIONS_MAX + 1).collect();
-        if !(1..=OPERATIONS_MAX).contains(&list.len()) || list.iter().any(|item| item.kind() != Kind::Object) {
+        let list: Vec<_> = body.and_then(|body| body.get("operations")).into_iter().flat_map(Raw::elements).collect();
+        if list.len() != unread.len() || list.iter().any(|item| item.kind() != Kind::Object) {
             return Err(invalid(MESSAGE));
         }
 
@@ -158,7 +158,7 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
     })
 }
 
-impl<'a> Operation<'a> {
+impl Operation {
     /// The operation's `op` name.
     pub(super) fn name(&self) -> &'static str {
         match self {
@@ -185,36 +185,35 @@ impl<'a> Operation<'a> {
     }
 
     /// Its parameters, if it is an `edit`.
-    pub(super) fn edit(&self) -> Option<&Edit<'a>> {
+    pub(super) fn edit(&self) -> Option<&Edit> {
         if let Self::Edit(edit) = self { Some(edit) } else { None }
     }
 
-    fn read(item: Raw<'a>) -> Result<Self, Refusal> {
+    fn read(item: Raw<'_>) -> Result<Self, Refusal> {
         const MESSAGE: &str = "`op` must be set, edit, history, names, diff, erase, delete, undelete, destroy, rotate, \
                                read_metadata, copy, move or rollback";
 
-        let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(MESSAGE))?;
-        Ok(match name.as_ref() {
-            "set" => set(&parse(item)?, item.get("value"))?,
-            "edit" => Self::Edit(Box::new(Edit::read(item)?)),
-            "history" => {
-                let item: BulkHistory = parse(item)?;
-                Self::History { secret: SecretName::read(&item.uri)?, key: item.key }
-            }
-            "names" => Self::Names(SecretName::read(&parse::<BulkNames>(item)?.uri)?),
-            "diff" => {
-                let item: BulkDiff = parse(item)?;
+        if item.get("op").and_then(Raw::string).ok_or_else(|| invalid(MESSAGE))? == "edit" {
+            Edit::check_size(item)?;
+        }
+        let operation = BulkOperation::read(item.text());
+        let operation = operation.map_err(|it| if it.field() == Some("op") { invalid(MESSAGE) } else { it.into() })?;
+
+        Ok(match operation {
+            BulkOperation::Set(item) => set(item)?,
+            BulkOperation::Edit(item) => Self::Edit(Box::new(Edit::read(item)?)),
+            BulkOperation::History(item) => Self::History { secret: SecretName::read(&item.uri)?, key: item.key },
+            BulkOperation::Names(item) => Self::Names(SecretName::read(&item.uri)?),
+            BulkOperation::Diff(item) => {
                 Self::Diff(Box::new([SecretName::read(&item.uri)?, SecretName::read(&item.other)?]))
             }
-            "erase" => {
-                let BulkErase { uri, key, version, dry_run, .. } = parse(item)?;
+            BulkOperation::Erase(BulkErase { uri, key, version, dry_run }) => {
                 if version.is_some_and(|number| !is_version(number)) {
                     return Err(invalid("`version` must be the number of a version"));
                 }
                 Self::Erase(Erase { secret: SecretName::read(&uri)?, key, version, is_dry_run: dry_run })
             }
-            "rollback" => {
-                let item: BulkRollback = parse(item)?;
+            BulkOperation::Rollback(item) => {
                 let uri = uri(&item.uri)?;
                 check_selector(&uri)?;
                 let Some(key) = uri.stored_key().filter(|_| is_version(item.version)) else {
@@ -222,52 +221,51 @@ impl<'a> Operation<'a> {
                 };
                 Self::Rollback { uri, key, version: item.version }
             }
-            "delete" => {
-                let item: BulkDelete = parse(item)?;
+            BulkOperation::Delete(item) => {
                 Self::Delete { versions: item.versions.map(versions).transpose()?, uri: whole_secret_uri(&item.uri)? }
             }
-            "undelete" => {
-                let item: BulkUndelete = parse(item)?;
+            BulkOperation::Undelete(item) => {
                 Self::Undelete { uri: whole_secret_uri(&item.uri)?, versions: versions(item.versions)? }
             }
-            "destroy" => {
-                let item: BulkDestroy = parse(item)?;
+            BulkOperation::Destroy(item) => {
                 Self::Destroy { uri: whole_secret_uri(&item.uri)?, versions: versions(item.versions)? }
             }
-            "read_metadata" => Self::ReadMetadata { uri: whole_secret_uri(&parse::<BulkReadMetadata>(item)?.uri)? },
-            "copy" => Self::Copy(Copy::read(&parse(item)?, false)?),
-            "move" => {
-                let BulkMove { op, from, to, custom_metadata, expected_version } = parse(item)?;
-                let copy = BulkCopy { op, from, to, all_versions: true, custom_metadata, expected_version };
+            BulkOperation::ReadMetadata(item) => Self::ReadMetadata { uri: whole_secret_uri(&item.uri)? },
+            BulkOperation::Copy(item) => Self::Copy(Copy::read(&item, false)?),
+            BulkOperation::Move(BulkMove { from, to, custom_metadata, expected_version }) => {
+                let copy = BulkCopy { from, to, all_versions: true, custom_metadata, expected_version };
                 Self::Copy(Copy::read(&copy, true)?)
             }
-            "rotate" => {
-                let (uri, mut request) = rotations::bulk(item)?;
+            BulkOperation::Rotate(given) => {
+                let (uri, mut request) = rotations::bulk(given, item)?;
                 if request.value.is_none() && request.generator.is_none() {
                     return Err(invalid("`rotate` needs a `value` or a `generator`, which may be `{}`"));
                 }
                 request.auto_promote.get_or_insert(request.canary.is_none_or(|canary| !canary.enabled));
                 Self::Rotate { uri, request: Box::new(request) }
             }
-            _ => return Err(invalid(MESSAGE)),
         })
     }
 }
 
-fn set<'a>(item: &BulkSet, value: Option<Raw<'a>>) -> Result<Operation<'a>, Refusal> {
+fn set(item: BulkSet) -> Result<Operation, Refusal> {
     const MESSAGE: &str =
         "`expected_version` must be given: the current version of the secret (0 if there is none), or null for any";
 
     let uri = uri(&item.uri)?;
     check_selector(&uri)?;
+    let kind = crate::raw(&item.value).kind();
+    let value = item.value;
     if uri.key().is_some() {
-        let value = value.filter(|raw| raw.kind() != Kind::Null);
-        let value = value.ok_or_else(|| invalid("`value` must be the new value of the key that `uri` names"))?;
+        if kind == Kind::Null {
+            return Err(invalid("`value` must be the new value of the key that `uri` names"));
+        }
         return Ok(Operation::Set { uri, value, expected: item.expected_version.get().copied() });
     }
 
-    let value = value.filter(|raw| matches!(raw.kind(), Kind::String | Kind::Object));
-    let value = value.ok_or_else(|| invalid("`value` must be a string or an object"))?;
+    if !matches!(kind, Kind::String | Kind::Object) {
+        return Err(invalid("`value` must be a string or an object"));
+    }
     let Nullable::Present(expected) = item.expected_version else { return Err(invalid(MESSAGE)) };
     Ok(Operation::Set { uri, value, expected })
 }
@@ -300,10 +298,6 @@ impl Copy {
             is_move,
         })
     }
-}
-
-fn parse<T: DeserializeOwned>(operation: Raw<'_>) -> Result<T, Refusal> {
-    Ok(parse_text(operation.text(), Null::Invalid)?)
 }
 
 fn uri(text: &str) -> Result<SecretUri, Refusal> {

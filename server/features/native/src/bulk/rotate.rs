@@ -1,6 +1,6 @@
 //! `rotate`: starts a rotation, which is promoted at once unless it has a canary.
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, Status};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_rotation::{Rotation, Start, State, controller};
@@ -36,7 +36,7 @@ pub(super) async fn run(
 pub(super) fn result(rotation: &Rotation) -> OperationResult {
     let is_pending = rotation.pending.is_some() && rotation.entered(State::Promoted).is_none();
     OperationResult {
-        status: if is_pending { "pending" } else { "done" }.into(),
+        status: if is_pending { Status::Pending } else { Status::Done },
         rotation_id: Some(rotation.id.to_string()),
         state: Some(rotation.state.name().into()),
         version: rotation.to.into(),

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, Stage};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change};
 use keyward_core::error::{Problem, Refusal};
@@ -22,7 +22,7 @@ pub(super) struct Failed {
     /// The error.
     pub(super) refusal: Refusal,
     /// The stage reached before the failure. Its changes are not rolled back.
-    pub(super) stage: Option<&'static str>,
+    pub(super) stage: Option<Stage>,
 }
 
 impl From<Refusal> for Failed {

@@ -1,13 +1,11 @@
 //! Parses a [`Report`].
 
-use keyward_api::Null;
 use keyward_api::sdk::{HOLDS_MAX, Report};
 use keyward_core::error::Refusal;
-use keyward_core::request::input::{invalid, message};
+use keyward_core::request::input::invalid;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_usage::holders::Counters;
-use keyward_wire::json::Object;
 
 /// Longest name of a library with its version.
 const CLIENT_BYTES_MAX: usize = 64;
@@ -25,8 +23,8 @@ pub(super) struct Input {
     pub(super) counts: Counters,
 }
 
-pub(super) fn parse(body: Option<&Object<'_>>) -> Result<Input, Refusal> {
-    let Report { instance, sequence, client, holds, stale_serves, refresh_failures } = message(body, Null::Invalid)?;
+pub(super) fn parse(report: Report) -> Result<Input, Refusal> {
+    let Report { instance, sequence, client, holds, stale_serves, refresh_failures } = report;
     if instance.len() != 32 || !instance.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(invalid(INVALID_INSTANCE));
     }

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::future::ready;
 use std::sync::Arc;
 
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_core::audit::record::{AuditContext, LOCAL_PROVIDER};
 use keyward_core::audit::references;
 use keyward_core::authorization::resources::require_kv;
@@ -108,11 +109,10 @@ impl NativeRequest {
     pub(super) fn parse(
         worker: &Worker,
         request: &Request,
-        params: &Params<'_>,
         (action, named): (Action, Target),
         audit_context: &mut AuditContext,
     ) -> Result<Self, Refusal> {
-        let (route, rule_action) = route_of(&action, request, params)?;
+        let (route, rule_action) = route_of(&action, request)?;
         describe(&action, rule_action, audit_context);
         if matches!(&action, Action::Egress) {
             audit_context.verb = Some(if request.operation == Operation::Delete { "delete" } else { "write" });
@@ -203,7 +203,9 @@ fn parse_reference(
     params: &Params<'_>,
     audit_context: &mut AuditContext,
 ) -> Result<Option<Box<dyn Call>>, Refusal> {
-    let is_read = request.operation == Operation::Update && request.path == "secrets/read" && request.query.is_empty();
+    let is_read = request.operation == Operation::Update
+        && request.path == READ_SECRET.declaration.path
+        && request.query.is_empty();
     if !is_read {
         return Ok(None);
     }
@@ -229,7 +231,7 @@ fn parse_reference(
     let uri = Some(reference.uri());
     let Reference { mount, path, key, version } = reference;
     let parsed = (Action::Read(ReadParams { version, key, purpose, uri }), Target::Resolved(mount, path));
-    let call = NativeRequest::parse(worker, request, params, parsed, audit_context)?;
+    let call = NativeRequest::parse(worker, request, parsed, audit_context)?;
     if let Some(mount) = call.location.mount.as_ref()
         && call.location.is_unversioned()
     {
@@ -253,7 +255,7 @@ fn parse_canonical(
             if let Target::Uri(uri) = &parsed.1 {
                 require_kv(uri)?;
             }
-            let call = NativeRequest::parse(worker, request, params, parsed, audit_context)?;
+            let call = NativeRequest::parse(worker, request, parsed, audit_context)?;
 
             // A library may have written Vault's `data/` before the name.
             if call.location.path.starts_with(DATA_PREFIX)
@@ -289,8 +291,8 @@ impl Call for NativeRequest {
         Some(Read { version: pick.clone(), key: key.clone(), reason: Reason::Disclose })
     }
 
-    fn change(&self, params: &Params<'_>) -> Option<Change> {
-        write::change_of(&self.action, params)
+    fn change(&self, _: &Params<'_>) -> Option<Change> {
+        write::change_of(&self.action)
     }
 
     fn keeps_controls(&self, params: &Params<'_>) -> bool {
@@ -338,11 +340,7 @@ fn locate(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<SecretLocat
 }
 
 /// The KV route for ACL policies and the action for rules.
-fn route_of(
-    action: &Action,
-    request: &Request,
-    params: &Params<'_>,
-) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
+fn route_of(action: &Action, request: &Request) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
     fn of(operation: &impl SecretOperation) -> Option<(KvRoute, keyward_cedar::Action)> {
         Some((*operation.routes().first()?, operation.action()))
     }
@@ -354,7 +352,7 @@ fn route_of(
         Action::Schedule => of(&Administer),
         // Its ACL path is below `sys/`, not in a family of the mount's routes.
         Action::Egress => Some((KvRoute { verb: request.operation, family: "" }, keyward_cedar::Action::Administer)),
-        _ => write::change_of(action, params).and_then(|change| of(&change)),
+        _ => write::change_of(action).and_then(|change| of(&change)),
     };
     found.ok_or_else(|| Refusal::internal("native request has no equivalent KV request"))
 }

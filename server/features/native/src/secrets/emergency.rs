@@ -49,7 +49,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Target::Path { .. } | Target::Folder { .. } | Target::Resolved(..) => {}
     }
 
-    let call = NativeRequest::parse(worker, request, params, parsed, &mut context.audit().borrow_mut())?;
+    let call = NativeRequest::parse(worker, request, parsed, &mut context.audit().borrow_mut())?;
     let Action::Read(reading) = &call.action else { return Err(Refusal::UnsupportedOperation) };
     let target = reading.to_read_target(&call.location);
     let keys = context.keys()?;

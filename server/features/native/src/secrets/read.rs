@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use keyward_api::reads::SecretValue;
+use keyward_api::routes::secrets as routes;
 use keyward_api::secrets::{
     self as api, AliasList, AliasTarget, ListedSecret, SecretMetadata, SecretPage, VersionList, VersionMetadata,
 };
@@ -10,6 +12,7 @@ use keyward_core::authorization::decision;
 use keyward_core::authorization::secret::{List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_kv::{Attribution, Client, DESCRIPTION, SecretRecord, Status, Version};
 use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_secrets::store::{FoundVersion, SecretStore, json_of};
@@ -79,6 +82,25 @@ pub(super) struct ValueSource<'a> {
     /// The bounds for a client's cache.
     pub(super) cache: Guidance,
 }
+
+// For speed, the response is written around the stored bytes. A change of its message stops here, since it needs one
+// in `response` too.
+const _: fn(SecretValue) = |SecretValue {
+                                uri: _,
+                                secret_id: _,
+                                version: _,
+                                status: _,
+                                created: _,
+                                expires_at: _,
+                                alias: _,
+                                decision_id: _,
+                                path: _,
+                                data: _,
+                                value: _,
+                                grant: _,
+                                break_glass: _,
+                                cache: _,
+                            }| ();
 
 /// Builds a read response. `value_json` is the JSON of the value or of one key.
 pub(super) fn response(
@@ -187,7 +209,7 @@ pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> R
     let record = SecretStore::record(&readable)?.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
     let now = context.worker.app.barrier.effective_now();
     let secret_id = record.id.to_uuid();
-    let body = match view {
+    match view {
         View::Secret => {
             let path = &call.location.path;
             let (rotation_status, rotation_scheduled) = keyward_rotation::schedules::status(
@@ -216,11 +238,11 @@ pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> R
                 rotation_status,
                 rotation_scheduled,
             };
-            json!(metadata)
+            respond(&routes::GET_SECRET, &metadata)
         }
         View::Versions => {
             let versions = record.versions.iter().map(|version| version_metadata(version, now)).collect();
-            json!(VersionList { secret_id, versions })
+            respond(&routes::LIST_VERSIONS, &VersionList { secret_id, versions })
         }
         View::Aliases => {
             let aliases = record
@@ -228,10 +250,9 @@ pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> R
                 .iter()
                 .map(|(name, at)| (name.to_owned(), AliasTarget { version: at.version, revision: at.revision }))
                 .collect();
-            json!(AliasList { secret_id, aliases })
+            respond(&routes::LIST_ALIASES, &AliasList { secret_id, aliases })
         }
-    };
-    Ok(ApiResponse::bare(200, &body))
+    }
 }
 
 /// The owning team: the attribute that rules use or, failing that, the custom metadata label, as in older records.
@@ -271,7 +292,7 @@ pub(super) async fn list(
         secrets.push(ListedSecret { uri, secret_id: record.map(|record| record.id.to_uuid()) });
     }
 
-    Ok(ApiResponse::bare(200, &json!(SecretPage { secrets, prefixes, next })))
+    respond(&routes::LIST_SECRETS, &SecretPage { secrets, prefixes, next })
 }
 
 /// Resolves the requested version and its value. A pinned read never falls back to another version.

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::header;
-use keyward_api::reads::READ_FIELDS;
-use keyward_api::secret_changes::{
-    AddVersionRequest, ClassificationRequest, CreateSecretRequest, DescriptionRequest, DisableRequest,
-    OwnerByUriRequest, OwnerRequest, SetAliasRequest,
-};
-use keyward_api::{Null, Nullable};
+use keyward_api::reads::{READ_FIELDS, ReadQuery, ReadRequest};
+use keyward_api::route::{Method, Route};
+use keyward_api::routes::execute::{REMOVE_EGRESS_RULES, SET_EGRESS_RULES};
+use keyward_api::routes::rotations::{REMOVE_SECRET_SCHEDULE, SET_SECRET_SCHEDULE};
+use keyward_api::routes::secrets as routes;
+use keyward_api::secret_changes::{AddVersionRequest, CreateSecretRequest, SetAliasRequest};
+use keyward_api::secrets::FolderQuery;
+use keyward_api::{Nullable, SecretJson};
 use keyward_core::authorization::secret::{Lifecycle, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::declared::read_input;
 use keyward_core::request::input;
-use keyward_core::request::input::{INVALID_AFTER, Members, PAGE_MAX, Query, invalid};
+use keyward_core::request::input::{INVALID_AFTER, Members, Query, invalid};
 use keyward_core::request::{KV2_SEGMENTS, Request};
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{Attributes, DESCRIPTION, Demote, Disable, Expected, Scope, Status, is_label_value};
@@ -39,8 +42,8 @@ const CURSOR_BYTES_MAX: usize = 1024;
 pub(super) enum Action {
     /// Creates a secret without versions, with the given attributes and custom metadata.
     Create(Attributes, BTreeMap<String, String>),
-    /// Writes a version. The value stays in the request body.
-    Write { status: Status, expected: Option<u64>, expires: Option<Timestamp> },
+    /// Writes a version.
+    Write { value: SecretJson, status: Status, expected: Option<u64>, expires: Option<Timestamp> },
     /// Reads the value of a version, or one key of it.
     Read(ReadParams),
     /// Reads a secret's metadata.
@@ -85,39 +88,33 @@ pub(super) enum Target {
 /// # Errors
 /// The request is malformed, or matches no endpoint.
 pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Target), Refusal> {
-    let segments: Vec<&str> = request.path.split('/').skip(1).collect();
-    let query: &str = &request.query;
-    let (action, target) = match (request.operation, segments.as_slice()) {
-        (Operation::Read, []) => {
-            let (action, prefix) = list(query)?;
-            let (scheme, mount, path) = folder::read(&prefix).map_err(Refusal::Problem)?;
-            (action, Target::Folder { scheme, mount, path })
+    let sent = Sent { request, params };
+    if sent.is(&routes::READ_SECRET) {
+        sent.refuse_query()?;
+        return read_by_body(Members::of(params.body(), &READ_FIELDS)?);
+    }
+
+    let below = request.path.split_once('/').map(|(_, below)| below);
+    if let Some(id) = below.and_then(|below| Id::from_uuid(below.split('/').next()?)) {
+        return Ok((by_id(sent)?, Target::Id(id)));
+    }
+
+    if let Some(path) = below.filter(|_| sent.has_method(routes::READ_SECRET_BY_PATH.declaration.method)) {
+        read_by_path(sent, path)
+    } else if sent.is(&routes::LIST_SECRETS) {
+        list(sent.input(&routes::LIST_SECRETS)?)
+    } else if sent.is(&routes::CREATE_SECRET) {
+        create(sent.input(&routes::CREATE_SECRET)?)
+    } else if sent.is(&routes::SET_OWNER_BY_URI) {
+        let body = sent.input(&routes::SET_OWNER_BY_URI)?;
+        let uri = SecretUri::parse(&body.uri, Form::Secret)?;
+        if uri.key().is_some() || uri.selector().is_some() {
+            return Err(invalid("`uri` must name a secret, without key and version"));
         }
-        (Operation::Update, []) => create(message(params, query)?)?,
-        (Operation::Update, ["read"]) => read_by_body(members(params, &READ_FIELDS, query)?)?,
-        (Operation::Update, ["owner"]) => {
-            let body: OwnerByUriRequest = message(params, query)?;
-            let uri = SecretUri::parse(&body.uri, Form::Secret)?;
-            if uri.key().is_some() || uri.selector().is_some() {
-                return Err(invalid("`uri` must name a secret, without key and version"));
-            }
-            (Action::Lifecycle(Lifecycle::SetOwner(short_string(body.owner_team, INVALID_TEAM)?)), Target::Uri(uri))
-        }
-        (_, [first, rest @ ..]) if Id::from_uuid(first).is_some() => {
-            let id = Id::from_uuid(first).unwrap_or(Id::ZERO);
-            (by_id(request, params, rest)?, Target::Id(id))
-        }
-        (Operation::Read, [_, _, ..]) => {
-            let query = Query::read(query, &["version", "alias", "key"])?;
-            let version = selector(query.get("version"), query.get("alias"))?;
-            let path = secret_uri::parse_path(&segments.join("/"))?;
-            let reading = ReadParams { version, key: key(query.get("key"))?, purpose: None, uri: None };
-            (Action::Read(reading), Target::Path { mount: MOUNT_DEFAULT.to_owned(), path })
-        }
-        (Operation::Read, [_]) => return Err(invalid("the path of a secret is `<environment>/<path>`")),
-        _ => return Err(Refusal::UnsupportedOperation),
-    };
-    Ok((action, target))
+        Ok((Action::Lifecycle(Lifecycle::SetOwner(short_string(body.owner_team, INVALID_TEAM)?)), Target::Uri(uri)))
+    } else {
+        Err(Refusal::UnsupportedOperation)
+    }
 }
 
 /// Error message for an invalid `ownerTeam`.
@@ -125,29 +122,69 @@ const INVALID_TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
 const INVALID_ENVIRONMENT: &str =
     "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
 
-/// Checks the body's members and requires an empty query.
-fn members<'a>(params: &'a Params<'_>, known: &[&str], query: &str) -> Result<Members<'a>, Refusal> {
-    Query::read(query, &[])?;
-    Members::of(params.body(), known)
+/// A request whose route is sought.
+#[derive(Clone, Copy)]
+struct Sent<'a> {
+    request: &'a Request,
+    params: &'a Params<'a>,
 }
 
-/// Reads the body and requires an empty query.
-fn message<T: DeserializeOwned>(params: &Params<'_>, query: &str) -> Result<T, Refusal> {
-    Query::read(query, &[])?;
-    input::message(params.body(), Null::Invalid)
+impl<'a> Sent<'a> {
+    fn has_method(self, method: Method) -> bool {
+        matches!(
+            (self.request.operation, method),
+            (Operation::Read, Method::Get)
+                | (Operation::Update, Method::Post | Method::Put)
+                | (Operation::Delete, Method::Delete)
+        )
+    }
+
+    /// The texts of the wildcards, if the request is one to this route.
+    fn to<In, Out, const N: usize>(self, route: &Route<In, Out, N>) -> Option<[&'a str; N]> {
+        self.has_method(route.declaration.method).then(|| route.captures(&self.request.path))?
+    }
+
+    fn is<In, Out, const N: usize>(self, route: &Route<In, Out, N>) -> bool {
+        self.to(route).is_some()
+    }
+
+    fn input<In: DeserializeOwned, Out, const N: usize>(self, route: &Route<In, Out, N>) -> Result<In, Refusal> {
+        read_input(self.request, self.params, route)
+    }
+
+    /// Like [`Self::to`] for a route without input, which it refuses.
+    fn bare<Out, const N: usize>(self, route: &Route<(), Out, N>) -> Result<Option<[&'a str; N]>, Refusal> {
+        self.to(route).map(|wildcards| self.input(route).map(|()| wildcards)).transpose()
+    }
+
+    fn refuse_query(self) -> Result<(), Refusal> {
+        Query::read(&self.request.query, &[]).map(drop)
+    }
 }
 
-fn list(query: &str) -> Result<(Action, String), Refusal> {
-    let query = Query::read(query, &["prefix", "after", "limit"])?;
-    let prefix =
-        query.get("prefix").ok_or_else(|| invalid("`prefix` must be the URI of a folder, with a trailing slash"))?;
-    let limit = query.limit()?.unwrap_or(PAGE_MAX);
+fn read_by_path(sent: Sent<'_>, path: &str) -> Result<(Action, Target), Refusal> {
+    if !path.contains('/') {
+        return Err(invalid("the path of a secret is `<environment>/<path>`"));
+    }
 
-    let after = query.get("after").unwrap_or_default();
+    // Most reads have no query, and need no parser for it.
+    let ReadQuery { version, alias, key: name } =
+        if sent.request.query.is_empty() { ReadQuery::default() } else { sent.input(&routes::READ_SECRET_BY_PATH)? };
+    let version = selector(version.as_deref(), alias.as_deref())?;
+    let path = secret_uri::parse_path(path)?;
+    let reading = ReadParams { version, key: key(name.as_deref())?, purpose: None, uri: None };
+    Ok((Action::Read(reading), Target::Path { mount: MOUNT_DEFAULT.to_owned(), path }))
+}
+
+fn list(query: FolderQuery) -> Result<(Action, Target), Refusal> {
+    let limit = input::page_size(query.limit)?;
+    let after = query.after.unwrap_or_default();
     if after.len() > CURSOR_BYTES_MAX {
         return Err(invalid(INVALID_AFTER));
     }
-    Ok((Action::List { after: after.to_owned(), limit }, prefix.to_owned()))
+
+    let (scheme, mount, path) = folder::read(&query.prefix).map_err(Refusal::Problem)?;
+    Ok((Action::List { after, limit }, Target::Folder { scheme, mount, path }))
 }
 
 fn create(body: CreateSecretRequest) -> Result<(Action, Target), Refusal> {
@@ -189,6 +226,10 @@ fn selector(version: Option<&str>, alias: Option<&str>) -> Result<VersionSelecto
     }
 }
 
+// For speed, a read does not build its message. A change of the message stops here, since it needs one below too.
+const _: fn(ReadRequest) =
+    |ReadRequest { uri: _, secret_id: _, environment: _, path: _, version: _, alias: _, key: _, purpose: _ }| ();
+
 fn read_by_body(body: Members<'_>) -> Result<(Action, Target), Refusal> {
     if let Some(uri) = body.text("uri", "`uri` must be the URI of a secret")? {
         return ReadParams::by_uri(&uri, body).map(|(reading, target)| (Action::Read(reading), target));
@@ -208,73 +249,67 @@ fn read_by_body(body: Members<'_>) -> Result<(Action, Target), Refusal> {
     Ok((Action::Read(ReadParams { version, key, purpose: input::purpose(body)?, uri: None }), target))
 }
 
-/// Parses an action on a secret addressed by id; `rest` holds the path segments after the id.
-fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action, Refusal> {
-    let query: &str = &request.query;
-    let no_body = || members(params, &[], query);
-    let no_query = || Query::read(query, &[]).map(drop);
-
-    Ok(Action::Lifecycle(match (request.operation, rest) {
-        (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
-        (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
-        (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
-        (Operation::Update | Operation::Delete, ["schedule"]) => return no_query().map(|()| Action::Schedule),
-        (Operation::Update | Operation::Delete, ["egress"]) => return no_query().map(|()| Action::Egress),
-        (Operation::Update, ["versions"]) => {
-            return write(&message(params, query)?, params);
-        }
-        (Operation::Update, ["aliases", name]) => {
-            let name = input::alias(name)?;
-            set_alias(request, &message(params, query)?, name)?
-        }
-        (Operation::Delete, ["aliases", name]) => {
-            let name = input::alias(name)?;
-            let query = Query::read(query, &["expectedVersion"])?;
-            let version = query.get("expectedVersion");
-            let version = version
-                .ok_or_else(|| invalid("`expectedVersion` must be the version that the alias currently points to"))?;
-            let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
-            Lifecycle::RemoveAlias { name, expected }
-        }
-        (Operation::Update, ["versions", number, "disable"]) => {
-            let number = input::version(number)?;
-            let body: DisableRequest = message(params, query)?;
-            Lifecycle::Disable(number, if body.emergency { Disable::Emergency } else { Disable::Ordinary }, body.keys)
-        }
-        (Operation::Update, ["versions", number, "enable"]) => {
-            no_body().and(input::version(number)).map(Lifecycle::Enable)?
-        }
-        (Operation::Update, ["versions", number, "destroy"]) => {
-            no_body().and(input::version(number)).map(Lifecycle::Destroy)?
-        }
-        (Operation::Update, ["versions", number, "undelete"]) => {
-            no_body().and(input::version(number)).map(|number| Lifecycle::Undelete(Scope::Version(number)))?
-        }
-        (Operation::Delete, ["versions", number]) => {
-            no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
-        }
-        (Operation::Update, ["owner"]) => {
-            let body: OwnerRequest = message(params, query)?;
-            Lifecycle::SetOwner(short_string(body.owner_team, INVALID_TEAM)?)
-        }
-        (Operation::Update, ["description"]) => {
-            let body: DescriptionRequest = message(params, query)?;
-            Lifecycle::Describe(description(&body.description)?)
-        }
-        (Operation::Update, ["classification"]) => {
-            let body: ClassificationRequest = message(params, query)?;
-            Lifecycle::Classify { classification: classification(body.classification)?, egress_only: body.egress_only }
-        }
-        (Operation::Delete, []) => no_query().map(|()| Lifecycle::Delete(Scope::Secret))?,
-        (Operation::Update, ["undelete"]) => no_body().map(|_| Lifecycle::Undelete(Scope::Secret))?,
-        _ => return Err(Refusal::UnsupportedOperation),
-    }))
+/// Parses an action on a secret that is addressed by its id.
+fn by_id(sent: Sent<'_>) -> Result<Action, Refusal> {
+    Ok(if sent.is(&routes::ADD_VERSION) {
+        write(sent.input(&routes::ADD_VERSION)?)?
+    } else if sent.bare(&routes::GET_SECRET)?.is_some() {
+        Action::Show(View::Secret)
+    } else if sent.bare(&routes::LIST_VERSIONS)?.is_some() {
+        Action::Show(View::Versions)
+    } else if sent.bare(&routes::LIST_ALIASES)?.is_some() {
+        Action::Show(View::Aliases)
+    } else if sent.is(&SET_SECRET_SCHEDULE) || sent.is(&REMOVE_SECRET_SCHEDULE) {
+        sent.refuse_query().map(|()| Action::Schedule)?
+    } else if sent.is(&SET_EGRESS_RULES) || sent.is(&REMOVE_EGRESS_RULES) {
+        sent.refuse_query().map(|()| Action::Egress)?
+    } else {
+        Action::Lifecycle(lifecycle(sent)?)
+    })
 }
 
-fn write(body: &AddVersionRequest, params: &Params<'_>) -> Result<Action, Refusal> {
-    match params.body().and_then(|body| body.get("value")).map(|raw| raw.kind()) {
-        Some(Json::String | Json::Object) => {}
-        _ => return Err(invalid("`value` must be a string or an object")),
+fn lifecycle(sent: Sent<'_>) -> Result<Lifecycle, Refusal> {
+    Ok(if let Some([_, name]) = sent.to(&routes::SET_ALIAS) {
+        let name = input::alias(name)?;
+        set_alias(sent.request, &sent.input(&routes::SET_ALIAS)?, name)?
+    } else if let Some([_, name]) = sent.to(&routes::REMOVE_ALIAS) {
+        let name = input::alias(name)?;
+        let version = input::version(&sent.input(&routes::REMOVE_ALIAS)?.expected_version)?;
+        Lifecycle::RemoveAlias {
+            name,
+            expected: Expected { version: Some(version), revision: revision(sent.request)? },
+        }
+    } else if let Some([_, number]) = sent.to(&routes::DISABLE_VERSION) {
+        let number = input::version(number)?;
+        let body = sent.input(&routes::DISABLE_VERSION)?;
+        Lifecycle::Disable(number, if body.emergency { Disable::Emergency } else { Disable::Ordinary }, body.keys)
+    } else if let Some([_, number]) = sent.bare(&routes::ENABLE_VERSION)? {
+        Lifecycle::Enable(input::version(number)?)
+    } else if let Some([_, number]) = sent.bare(&routes::DESTROY_VERSION)? {
+        Lifecycle::Destroy(input::version(number)?)
+    } else if let Some([_, number]) = sent.bare(&routes::UNDELETE_VERSION)? {
+        Lifecycle::Undelete(Scope::Version(input::version(number)?))
+    } else if let Some([_, number]) = sent.bare(&routes::DELETE_VERSION)? {
+        Lifecycle::Delete(Scope::Version(input::version(number)?))
+    } else if sent.is(&routes::SET_OWNER) {
+        Lifecycle::SetOwner(short_string(sent.input(&routes::SET_OWNER)?.owner_team, INVALID_TEAM)?)
+    } else if sent.is(&routes::SET_DESCRIPTION) {
+        Lifecycle::Describe(description(&sent.input(&routes::SET_DESCRIPTION)?.description)?)
+    } else if sent.is(&routes::SET_CLASSIFICATION) {
+        let body = sent.input(&routes::SET_CLASSIFICATION)?;
+        Lifecycle::Classify { classification: classification(body.classification)?, egress_only: body.egress_only }
+    } else if sent.bare(&routes::DELETE_SECRET)?.is_some() {
+        Lifecycle::Delete(Scope::Secret)
+    } else if sent.bare(&routes::UNDELETE_SECRET)?.is_some() {
+        Lifecycle::Undelete(Scope::Secret)
+    } else {
+        return Err(Refusal::UnsupportedOperation);
+    })
+}
+
+fn write(body: AddVersionRequest) -> Result<Action, Refusal> {
+    if !matches!(crate::raw(&body.value).kind(), Json::String | Json::Object) {
+        return Err(invalid("`value` must be a string or an object"));
     }
 
     let status = match body.status.as_str() {
@@ -291,7 +326,7 @@ fn write(body: &AddVersionRequest, params: &Params<'_>) -> Result<Action, Refusa
         Nullable::Absent => return Err(invalid(message)),
         Nullable::Present(expected) => expected,
     };
-    Ok(Action::Write { status, expected, expires: expiry(&body.expires_at)? })
+    Ok(Action::Write { value: body.value, status, expected, expires: expiry(&body.expires_at)? })
 }
 
 /// The member `expiresAt`; `None` if it is absent, null, or a date such as the year 9999 that means "never".

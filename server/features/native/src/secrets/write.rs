@@ -1,31 +1,31 @@
 //! Write handlers of the native API: maps an action to a change and builds the response.
 
+use keyward_api::routes::secrets as routes;
 use keyward_api::secrets::{
     AddedVersion, ChangedVersion, CreatedSecret, MovedAlias, SecretAttributes, SecretDescription,
 };
 use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::request::input;
 use keyward_core::request::input::invalid;
 use keyward_kv::{Attributes, DESCRIPTION, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_model::Timestamp;
 use keyward_secrets::store::{ChangeError, ChangeOutcome, Harm, SecretStore};
-use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::call::NativeRequest;
 use super::read::owner_team;
 use super::route::Action;
 
 /// The change for an action; `None` if it changes no record.
-pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {
+pub(super) fn change_of(action: &Action) -> Option<Change> {
     Some(match action {
         Action::Read(_) | Action::Show(_) | Action::List { .. } | Action::Schedule | Action::Egress => return None,
         Action::Create(attributes, labels) => Change::Create { attributes: attributes.clone(), labels: labels.clone() },
-        Action::Write { status, expected, expires } => {
-            let data = to_stored(input::whole_value(params.body()?.get("value")?).expose());
+        Action::Write { value, status, expected, expires } => {
+            let data = to_stored(input::whole_value(crate::raw(value)).expose());
             Change::Write { data, cas: expected.map(input::signed), status: *status, expires: *expires }
         }
         Action::Lifecycle(change) => Change::Lifecycle(change.clone()),
@@ -43,7 +43,7 @@ pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result
     let render = |ChangeOutcome { record, versions }| {
         let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         response(call, authorization.operation(), &record, versions.last().copied())
-            .ok_or_else(|| Refusal::internal("the changed version or alias is missing"))
+            .ok_or_else(|| Refusal::internal("the changed version or alias is missing"))?
     };
 
     let apply = |draft: &mut keyward_state::Draft<'_>| {
@@ -67,12 +67,18 @@ pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result
     context.write_with_response(apply, render).await
 }
 
-fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added: Option<u64>) -> Option<ApiResponse> {
+/// `None` if the record lacks what the change has made.
+fn response(
+    call: &NativeRequest,
+    change: &Change,
+    record: &SecretRecord,
+    added: Option<u64>,
+) -> Option<Result<ApiResponse, Refusal>> {
     let secret_id = record.id.to_uuid();
     Some(match change {
         Change::Create { .. } => {
             let uri = call.location.uri(&call.location.path);
-            ApiResponse::bare(201, &json!(CreatedSecret { secret_id, uri, created: record.created.rfc3339_millis() }))
+            respond(&routes::CREATE_SECRET, &CreatedSecret { secret_id, uri, created: record.created.rfc3339_millis() })
         }
         Change::Write { status, .. } => {
             let version = record.version(added?)?;
@@ -83,27 +89,36 @@ fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added:
                 created: version.created.rfc3339_millis(),
                 expires_at: version.deletion.time().map(Timestamp::rfc3339_millis),
             };
-            ApiResponse::bare(201, &json!(added))
+            respond(&routes::ADD_VERSION, &added)
         }
         Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) => {
             let revision = record.aliases.get(name)?.revision;
-            ApiResponse::bare(200, &json!(MovedAlias { secret_id, alias: name.clone(), version: *version, revision }))
+            respond(&routes::SET_ALIAS, &MovedAlias { secret_id, alias: name.clone(), version: *version, revision })
         }
-        Change::Lifecycle(Lifecycle::Disable(number, ..) | Lifecycle::Enable(number) | Lifecycle::Destroy(number)) => {
-            let status = record.version(*number)?.status.name().into();
-            ApiResponse::bare(200, &json!(ChangedVersion { secret_id, version: *number, status }))
+        Change::Lifecycle(Lifecycle::Disable(number, ..)) => {
+            respond(&routes::DISABLE_VERSION, &changed(record, *number)?)
         }
-        Change::Lifecycle(Lifecycle::SetOwner(_) | Lifecycle::Classify { .. }) => {
-            let Attributes { classification, egress_only, .. } = record.attributes;
-            let owner_team = owner_team(record).cloned();
-            ApiResponse::bare(200, &json!(SecretAttributes { secret_id, owner_team, classification, egress_only }))
-        }
+        Change::Lifecycle(Lifecycle::Enable(number)) => respond(&routes::ENABLE_VERSION, &changed(record, *number)?),
+        Change::Lifecycle(Lifecycle::Destroy(number)) => respond(&routes::DESTROY_VERSION, &changed(record, *number)?),
+        Change::Lifecycle(Lifecycle::SetOwner(_)) => respond(&routes::SET_OWNER, &attributes(record)),
+        Change::Lifecycle(Lifecycle::Classify { .. }) => respond(&routes::SET_CLASSIFICATION, &attributes(record)),
         Change::Lifecycle(Lifecycle::Describe(_)) => {
             let description = record.custom_metadata.get(DESCRIPTION).cloned();
-            ApiResponse::bare(200, &json!(SecretDescription { secret_id, description }))
+            respond(&routes::SET_DESCRIPTION, &SecretDescription { secret_id, description })
         }
-        _ => ApiResponse::no_content(),
+        _ => Ok(ApiResponse::no_content()),
     })
+}
+
+fn changed(record: &SecretRecord, version: u64) -> Option<ChangedVersion> {
+    let status = record.version(version)?.status.name().into();
+    Some(ChangedVersion { secret_id: record.id.to_uuid(), version, status })
+}
+
+fn attributes(record: &SecretRecord) -> SecretAttributes {
+    let Attributes { classification, egress_only, .. } = record.attributes;
+    let owner_team = owner_team(record).cloned();
+    SecretAttributes { secret_id: record.id.to_uuid(), owner_team, classification, egress_only }
 }
 
 /// Converts a lifecycle error. Only callers who may read the metadata learn where an alias points.

@@ -1,7 +1,6 @@
 //! Checks the requests about rotations.
 
 use keyward_api::rotations::{BulkRotate, CanaryStep, FinalStep, ReportStep, RotationStep, StartRequest, Step};
-use keyward_api::{Null, parse_text};
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{Authorizer, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -87,9 +86,8 @@ pub(super) fn body<'a>(context: &'a Context<'_>) -> Raw<'a> {
     context.params.body().map_or(Raw::NULL, |body| body.raw())
 }
 
-/// Parses and checks the operation `rotate` of a batch.
-pub fn bulk(operation: Raw<'_>) -> Result<(SecretUri, StartRequest), Refusal> {
-    let given: BulkRotate = parse_text(operation.text(), Null::OnlyInOption)?;
+/// Checks the operation `rotate` of a batch, which was read from `operation`.
+pub fn bulk(given: BulkRotate, operation: Raw<'_>) -> Result<(SecretUri, StartRequest), Refusal> {
     let without_uri = || invalid("the secret must be given by its URI, in `uri`");
     if given.uri.is_empty() {
         return Err(without_uri());

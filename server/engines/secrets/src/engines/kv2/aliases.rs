@@ -1,19 +1,20 @@
 //! `<mount>/aliases/<path>`: the aliases of a secret. Vault has no such path.
 
+use keyward_api::kv::Aliases;
+use keyward_api::routes::secrets::LIST_KV_ALIASES;
 use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Map, Value, json};
 
 use crate::store::{ChangeError, Harm, SecretStore};
 
 /// Shows the version that each alias points to.
 pub(super) fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
-    let aliases: Map<String, Value> =
-        record.aliases.iter().map(|(name, pointer)| (name.to_owned(), json!(pointer.version))).collect();
-    Ok(ApiResponse::data(&json!({ "aliases": aliases, "secret_id": record.id.to_uuid() })))
+    let aliases = record.aliases.iter().map(|(name, pointer)| (name.to_owned(), pointer.version)).collect();
+    respond(&LIST_KV_ALIASES, &Aliases { aliases, secret_id: record.id.to_uuid() })
 }
 
 /// Points an alias to a version.

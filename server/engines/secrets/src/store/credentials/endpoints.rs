@@ -3,14 +3,15 @@
 //! A correction says that a key of some name holds a credential, or only a setting, in every secret of the tenant. It
 //! overrides the built-in rules of the `Classifier`.
 
+use keyward_api::key_classes::{self as api, KeyCorrection, KeyCorrections};
+use keyward_api::routes::secrets::{LIST_KEY_CLASSES, SET_KEY_CLASS};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::rows::works;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::{CORRECTIONS, Classifier, Correction, KeyClass};
 
@@ -22,38 +23,36 @@ const NAME_BYTES_MAX: usize = 128;
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.key-classes.read",
-        pattern: "key-classes",
         audit: AuditSpec::system("key class"),
         handler: Handler::Sync(read),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_KEY_CLASSES)
     },
     Endpoint {
         name: "sys.key-classes.write",
-        pattern: "key-classes",
         effect: Effect::Widens(Safeguard::Policy),
         audit: AuditSpec::config("key class"),
-        fields: &[Field::text("name"), Field::text("class"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(write(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&SET_KEY_CLASS)
     },
 ];
 
 fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let describe = |(name, correction): (String, Correction)| {
         let class = match correction.class {
-            KeyClass::Credential => "credential",
-            KeyClass::Setting => "setting",
+            KeyClass::Credential => api::KeyClass::Credential,
+            KeyClass::Setting => api::KeyClass::Setting,
             KeyClass::Automatic => return None,
         };
         let set_at = correction.set_at.rounded_to_second().rfc3339();
-        Some(json!({ "name": name, "class": class, "set_by": correction.set_by, "set_at": set_at }))
+        Some(KeyCorrection { name, class, set_by: correction.set_by, set_at })
     };
     let corrections: Vec<_> = Classifier::load(context.worker)?.0.into_iter().filter_map(describe).collect();
-    Ok(ApiResponse::data(&json!({ "corrections": corrections })))
+    respond(&LIST_KEY_CLASSES, &KeyCorrections { corrections })
 }
 
 async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let name = context.params.string("name")?.unwrap_or_default().trim().to_uppercase();
+    let request = context.input(&SET_KEY_CLASS)?;
+    let name = request.name.trim().to_uppercase();
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(|it: char| it.is_control() || "/#=*,".contains(it))
     {
         return Err(Refusal::malformed(format!(
@@ -62,14 +61,12 @@ async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         )));
     }
 
-    let class_name = context.params.string("class")?.unwrap_or_default();
-    let class = match &*class_name {
-        "credential" => KeyClass::Credential,
-        "setting" => KeyClass::Setting,
-        "automatic" => KeyClass::Automatic,
-        _ => return Err(Refusal::malformed("`class` must be `credential`, `setting` or `automatic`")),
+    let class = match request.class {
+        api::KeyClass::Credential => KeyClass::Credential,
+        api::KeyClass::Setting => KeyClass::Setting,
+        api::KeyClass::Automatic => KeyClass::Automatic,
     };
-    context.name_object(&format!("sys/key-classes/{name}/{class_name}"), "");
+    context.name_object(&format!("sys/key-classes/{name}/{}", request.class.name()), "");
 
     let session = context.session()?;
     let origins = context.worker.origins(session)?;

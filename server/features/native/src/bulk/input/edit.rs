@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::SecretJson;
 use keyward_api::rotations::Generator;
 use keyward_api::variables::{BulkEdit, Existing, VariableEdit, VariableSource};
 use keyward_core::authorization::secret::VersionSelector;
@@ -24,11 +25,11 @@ pub(in crate::bulk) struct SecretName {
 }
 
 /// Changes to the variables of one secret.
-pub(in crate::bulk) struct Edit<'a> {
+pub(in crate::bulk) struct Edit {
     /// The secret.
     pub(in crate::bulk) secret: SecretName,
     /// The changes by name.
-    pub(in crate::bulk) variables: BTreeMap<String, Variable<'a>>,
+    pub(in crate::bulk) variables: BTreeMap<String, Variable>,
     /// The source of the changes, if the request names no variables.
     pub(in crate::bulk) whole: Option<Whole>,
     /// The rule for variables that have another value. With it, given values are compared.
@@ -50,16 +51,16 @@ pub(in crate::bulk) enum Whole {
 }
 
 /// The change of one variable.
-pub(in crate::bulk) struct Variable<'a> {
+pub(in crate::bulk) struct Variable {
     /// The origin of its new value.
-    pub(in crate::bulk) verb: Verb<'a>,
+    pub(in crate::bulk) verb: Verb,
     /// What happens if it has another value.
     pub(in crate::bulk) existing: Existing,
 }
 
 /// The things that can be done to a variable.
-pub(in crate::bulk) enum Verb<'a> {
-    Set(Raw<'a>),
+pub(in crate::bulk) enum Verb {
+    Set(SecretJson),
     Generate(Generator),
     Remove,
     Copy(Source),
@@ -104,17 +105,18 @@ impl SecretName {
     }
 }
 
-impl<'a> Edit<'a> {
-    pub(super) fn read(item: Raw<'a>) -> Result<Self, Refusal> {
-        let given = item.get("variables").into_iter().flat_map(Raw::members);
-        let given: BTreeMap<_, _> = given.take(VARIABLES_MAX + 1).collect();
-        if given.len() > VARIABLES_MAX {
+impl Edit {
+    /// Refuses an edit with too many variables, before any of them is parsed.
+    pub(super) fn check_size(item: Raw<'_>) -> Result<(), Refusal> {
+        if item.get("variables").into_iter().flat_map(Raw::members).nth(VARIABLES_MAX).is_some() {
             return Err(invalid("`variables` has at most 10000 members"));
         }
+        Ok(())
+    }
 
-        let request: BulkEdit = super::parse(item)?;
+    pub(super) fn read(request: BulkEdit) -> Result<Self, Refusal> {
         let secret = SecretName::read(&request.uri)?;
-        let whole = match (given.is_empty(), &request.from, request.undo) {
+        let whole = match (request.variables.is_empty(), &request.from, request.undo) {
             (false, None, false) => None,
             (true, Some(from), false) => Some(Whole::Copy(Box::new(SecretName::read(from)?))),
             (true, None, true) => Some(Whole::Undo),
@@ -126,8 +128,7 @@ impl<'a> Edit<'a> {
 
         let mut variables = BTreeMap::new();
         for (name, change) in request.variables {
-            let value = given.get(name.as_str()).and_then(|change| change.get("value"));
-            let variable = Variable::read(&secret, &name, change, value, request.existing)?;
+            let variable = Variable::read(&secret, &name, change, request.existing)?;
             variables.insert(name, variable);
         }
 
@@ -185,18 +186,17 @@ impl<'a> Edit<'a> {
     }
 }
 
-impl<'a> Variable<'a> {
+impl Variable {
     fn read(
         secret: &SecretName,
         name: &str,
         change: VariableEdit,
-        value: Option<Raw<'a>>,
         existing: Option<Existing>,
     ) -> Result<Self, Refusal> {
         let source = |given| Source::read(secret, name, given);
-        let itself = change.undo.then_some(VariableSource { uri: None, key: None, version: None });
+        let itself = change.undo.then(VariableSource::default);
         let verbs = [
-            value.map(Verb::Set),
+            change.value.map(Verb::Set),
             change.generate.map(Verb::Generate),
             change.remove.then_some(Verb::Remove),
             change.copy.map(source).transpose()?.map(Verb::Copy),
