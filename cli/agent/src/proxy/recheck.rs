@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use keyward_api::error::Code;
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_model::Secret;
 use keyward_sdk::time::{now, pause};
@@ -23,8 +24,7 @@ pub(super) fn run(state: &State, client: &Client) {
             match recheck(state, client, &token, &paths) {
                 Ok(()) => {}
                 Err(Error::Unreachable(_)) => break,
-                Err(Error::Refused(refusal))
-                    if matches!(refusal.status, 502..=504) && !refusal.errors.concat().contains("sealed") => {}
+                Err(Error::Refused(refusal)) if matches!(refusal.status, 502..=504) && !refusal.is(Code::SEALED) => {}
                 Err(_) => {
                     state.with_cache(|cache| cache.invalidate_responses(&token));
                     tracing::debug!("dropped the cached responses of a token that the server does not confirm");
