@@ -47,24 +47,25 @@ pub use sessions::{JOB, failing_sources, verify};
 pub use spiffe_id::SpiffeId;
 
 /// `sys/oauth/issuers`.
-pub const ISSUERS: [Endpoint; 4] = entries::endpoints::<issuer::Issuer>(
-    ["oauth/issuers/", "oauth/issuers/*"],
-    ["sys.oauth.issuers.list", "sys.oauth.issuers.read", "sys.oauth.issuers.write", "sys.oauth.issuers.delete"],
-);
+pub const ISSUERS: [Endpoint; 4] = entries::endpoints::<issuer::Issuer>([
+    "sys.oauth.issuers.list",
+    "sys.oauth.issuers.read",
+    "sys.oauth.issuers.write",
+    "sys.oauth.issuers.delete",
+]);
 
 /// `sys/spiffe/trust-domains`.
-pub const TRUST_DOMAINS: [Endpoint; 4] = entries::endpoints::<trust_domain::TrustDomain>(
-    ["spiffe/trust-domains/", "spiffe/trust-domains/*"],
-    ["sys.spiffe.domains.list", "sys.spiffe.domains.read", "sys.spiffe.domains.write", "sys.spiffe.domains.delete"],
-);
+pub const TRUST_DOMAINS: [Endpoint; 4] = entries::endpoints::<trust_domain::TrustDomain>([
+    "sys.spiffe.domains.list",
+    "sys.spiffe.domains.read",
+    "sys.spiffe.domains.write",
+    "sys.spiffe.domains.delete",
+]);
 
 /// `sys/spiffe/workloads`.
-pub const WORKLOADS: [Endpoint; 4] = entries::endpoints::<workload::Workload>(
-    ["spiffe/workloads/", "spiffe/workloads/*"],
-    [
-        "sys.spiffe.workloads.list",
-        "sys.spiffe.workloads.read",
-        "sys.spiffe.workloads.write",
-        "sys.spiffe.workloads.delete",
-    ],
-);
+pub const WORKLOADS: [Endpoint; 4] = entries::endpoints::<workload::Workload>([
+    "sys.spiffe.workloads.list",
+    "sys.spiffe.workloads.read",
+    "sys.spiffe.workloads.write",
+    "sys.spiffe.workloads.delete",
+]);

@@ -15,10 +15,10 @@ mod rotate;
 mod syntax;
 mod trial;
 
+use keyward_api::routes::logins::TEST_LOGIN;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Engine, Handler, RunsOn, Safeguard};
 use keyward_core::pipeline::login::Accounts;
 use keyward_core::tables::engine::{Login, LoginForm};
-use keyward_policy::Operation;
 use keyward_wire::fields::Field;
 
 pub use self::probe::unchecked;
@@ -87,14 +87,11 @@ const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "ldap.test",
-        pattern: "test/**",
-        verbs: &[Operation::Update],
         // Logins run there, and wrong passwords are counted there.
         runs_on: RunsOn::Leader,
         verb: "test",
-        fields: &[Field::captured("username"), Field::text("password")],
         handler: Handler::Async(|context, name| Box::pin(trial::run(context, name))),
-        ..reads(KIND, "ldap user")
+        ..reads(KIND, "ldap user").serving_below(2, &TEST_LOGIN)
     },
 ];
 

@@ -10,9 +10,16 @@ pub mod namespaces;
 pub mod scheduler;
 mod settings;
 
+use std::collections::BTreeMap;
+
+use keyward_api::envelope::ListQuery;
+use keyward_api::route::Route;
+use keyward_api::routes::tenants as routes;
+use keyward_api::tenants::{self as api, Leases, Limits, ListedTenant, Page, Usage};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::tenancy::is_reserved_name;
@@ -21,7 +28,6 @@ use keyward_core::tables::mounts;
 use keyward_crypto::Keyring;
 use keyward_leases::Selector;
 use keyward_model::{Id, Table};
-use keyward_policy::Operation;
 use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
 use keyward_state::error::storage;
@@ -30,10 +36,8 @@ use keyward_state::tenant::directory::{self, Record, Status};
 use keyward_state::tenant::size::{self, Size};
 use keyward_state::tenant::{TENANT_NAME_BYTES_MAX, Tenant};
 use keyward_storage::Reader;
-use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Map, Value, json};
 
 use self::settings::Changes;
 use crate::sys::initialise::put_first_rows;
@@ -42,148 +46,139 @@ use crate::sys::initialise::put_first_rows;
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.list",
-        pattern: "tenants/",
         runs_on: RunsOn::Leader,
-        verbs: &[Operation::List],
-        handler: Handler::Async(|context, _| Box::pin(list(context))),
-        ..READ
+        handler: Handler::Async(|context, _| Box::pin(list(context, &routes::LIST_TENANTS))),
+        ..READ.serving(&routes::LIST_TENANTS)
     },
     Endpoint {
         name: "sys.tenants",
-        pattern: "tenants",
         runs_on: RunsOn::Leader,
-        handler: Handler::Async(|context, _| Box::pin(list(context))),
-        ..READ
+        handler: Handler::Async(|context, _| Box::pin(list(context, &routes::GET_TENANTS))),
+        ..READ.serving(&routes::GET_TENANTS)
     },
-    Endpoint { name: "sys.tenants.read", handler: Handler::Sync(read), ..READ },
+    Endpoint { name: "sys.tenants.read", handler: Handler::Sync(read), ..READ.serving(&routes::GET_TENANT) },
     Endpoint {
         name: "sys.tenants.create",
         credential: Some(&invitation::CREDENTIAL),
         effect: Effect::Neutral,
         verb: "create",
-        fields: settings::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(create(context, name))),
-        ..WRITE
+        ..WRITE.serving(&routes::CREATE_TENANT)
     },
     Endpoint {
         name: "sys.tenants.delete",
         effect: Effect::Destroys(Safeguard::Approval),
-        verbs: &[Operation::Delete],
-        fields: &[Field::bool("force")],
         handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
-        ..WRITE
+        ..WRITE.serving(&routes::DELETE_TENANT)
     },
     Endpoint {
         name: "sys.tenants.tune",
-        pattern: "tenants/*/tune",
         effect: Effect::Neutral,
         verb: "tune",
-        fields: settings::FIELDS.split_at(1).1,
         handler: Handler::Async(|context, name| Box::pin(tune(context, name))),
-        ..WRITE
+        ..WRITE.serving(&routes::TUNE_TENANT)
     },
     Endpoint {
         name: "sys.tenants.suspend",
-        pattern: "tenants/*/suspend",
-        fields: &[],
         effect: Effect::Neutral,
         verb: "suspend",
-        handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Suspended))),
-        ..WRITE
+        handler: Handler::Async(|context, name| {
+            Box::pin(set_status(context, &routes::SUSPEND_TENANT, name, Status::Suspended))
+        }),
+        ..WRITE.serving(&routes::SUSPEND_TENANT)
     },
     Endpoint {
         name: "sys.tenants.resume",
-        pattern: "tenants/*/resume",
-        fields: &[],
         effect: Effect::Widens(Safeguard::Approval),
         verb: "resume",
-        handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Active))),
-        ..WRITE
+        handler: Handler::Async(|context, name| {
+            Box::pin(set_status(context, &routes::RESUME_TENANT, name, Status::Active))
+        }),
+        ..WRITE.serving(&routes::RESUME_TENANT)
     },
     Endpoint {
         name: "sys.tenants.revoke-leases",
-        pattern: "tenants/*/revoke-leases",
-        fields: &[],
         effect: Effect::Neutral,
         verb: "revoke_leases",
         handler: Handler::Async(|context, name| Box::pin(revoke_leases(context, name))),
-        ..WRITE
+        ..WRITE.serving(&routes::REVOKE_TENANT_LEASES)
     },
     Endpoint {
         name: "sys.tenants.invite",
-        pattern: "tenants/*/invite",
         credential: Some(&invitation::CREDENTIAL),
         effect: Effect::Widens(Safeguard::Policy),
         verb: "invite",
-        fields: &[Field::duration("wrap_ttl")],
         handler: Handler::Async(|context, name| Box::pin(invite(context, name))),
-        ..WRITE
+        ..WRITE.serving(&routes::INVITE_TENANT)
     },
 ];
 
-const READ: Endpoint = Endpoint { pattern: "tenants/*", audit: AuditSpec::system("tenant"), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { pattern: READ.pattern, audit: AuditSpec::config("tenant"), ..Endpoint::WRITE };
+const READ: Endpoint = Endpoint { audit: AuditSpec::system("tenant"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("tenant"), ..Endpoint::WRITE };
 
-async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+async fn list(context: &Context<'_>, route: &Route<ListQuery, Page>) -> Result<ApiResponse, Refusal> {
     gauges::refresh(context.worker).await;
-    list_with(context, "", |record| {
-        let mut data = summary(record);
-        data["attention"] = json!(gauges::attention(&context.worker.app, record.tenant.id()));
-        Ok(data)
-    })
+    let (keys, key_info) = page(context, "", |record| {
+        let attention = gauges::attention(&context.worker.app, record.tenant.id());
+        ListedTenant {
+            attention: attention.map(|subjects| subjects.into_iter().map(str::to_owned).collect()),
+            ..summary(record)
+        }
+    })?;
+    respond(route, &Page { keys, key_info })
 }
 
-/// Lists a page of the tenants, each name with `suffix`.
-fn list_with(
+/// A page of the tenants' names, each with `suffix`, and their descriptions by those names.
+fn page<T>(
     context: &Context<'_>,
     suffix: &str,
-    describe: impl Fn(&Record) -> Result<Value, Refusal>,
-) -> Result<ApiResponse, Refusal> {
+    describe: impl Fn(&Record) -> T,
+) -> Result<(Vec<String>, BTreeMap<String, T>), Refusal> {
     let keys = context.keys()?;
     let mut names: Vec<_> = directory::names(&keys, context.reader())?.into_iter().map(|name| name + suffix).collect();
     names.sort_unstable();
 
     let names = listing::page(context, names)?;
-    let mut info = Map::new();
+    let mut info = BTreeMap::new();
     for name in &names {
         if let Some(record) = directory::by_name(&keys, context.reader(), name.trim_end_matches('/'))? {
-            info.insert(name.clone(), describe(&record)?);
+            info.insert(name.clone(), describe(&record));
         }
     }
 
-    if names.is_empty() {
-        Err(Refusal::Absent)
-    } else {
-        Ok(ApiResponse::data(&json!({ "keys": names, "key_info": info })))
-    }
+    if names.is_empty() { Err(Refusal::Absent) } else { Ok((names, info)) }
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     note_in_audit(context, name);
-    Ok(ApiResponse::data(&describe(context, &stored(context, name)?)?))
+    respond(&routes::GET_TENANT, &describe(context, &stored(context, name)?)?)
 }
 
 async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (settings, wrap_ttl) = context.input(&routes::CREATE_TENANT)?.into_parts();
     require_sudo(context, name)?;
-    let changes = Changes::read(context.params)?;
-    with_invitation(context, |draft| {
+    let changes = Changes::check(settings)?;
+    let store = |draft: &mut Draft<'_>| {
         if directory::find(draft, name)?.is_some() {
             return Err(Refusal::malformed(format!("the tenant {} exists already", quote(name))));
         }
         add(draft, name, &changes)
-    })
-    .await
+    };
+    respond(&routes::CREATE_TENANT, &with_invitation(context, wrap_ttl.as_deref(), store).await?)
 }
 
 async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let request = context.input(&routes::INVITE_TENANT)?;
     require_sudo(context, name)?;
-    with_invitation(context, |draft| existing(draft, name).and_then(|earlier| invitation::renew(draft, &earlier))).await
+    let store = |draft: &mut Draft<'_>| existing(draft, name).and_then(|earlier| invitation::renew(draft, &earlier));
+    respond(&routes::INVITE_TENANT, &with_invitation(context, request.wrap_ttl.as_deref(), store).await?)
 }
 
 async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let settings = context.input(&routes::TUNE_TENANT)?;
     require_sudo(context, name)?;
-    let changes = Changes::read(context.params)?;
-    let measured = if changes.bytes_max > Some(0) { Some(measure(context, name, &changes).await?) } else { None };
+    let changes = Changes::check(settings)?;
+    let measured = if changes.limits_bytes() { Some(measure(context, name, &changes).await?) } else { None };
     let tune = |draft: &mut Draft<'_>| {
         let record = edit(draft, name, &changes)?;
         if let Some((id, initial)) = measured {
@@ -195,7 +190,7 @@ async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal>
         Ok(record)
     };
     let record = context.write(tune).await?;
-    Ok(ApiResponse::data(&describe(context, &record)?))
+    respond(&routes::TUNE_TENANT, &describe(context, &record)?)
 }
 
 /// Begins to count a tenant's bytes, and returns its id and the bytes from before.
@@ -235,10 +230,15 @@ async fn revoke_leases(context: &Context<'_>, name: &str) -> Result<ApiResponse,
         draft.in_tenant(&record, |draft| keyward_leases::revoke_selected(draft, Selector::All))?;
         Ok(record)
     };
-    Ok(ApiResponse::data(&describe(context, &context.write(order).await?)?))
+    respond(&routes::REVOKE_TENANT_LEASES, &describe(context, &context.write(order).await?)?)
 }
 
-async fn set_status(context: &Context<'_>, name: &str, status: Status) -> Result<ApiResponse, Refusal> {
+async fn set_status(
+    context: &Context<'_>,
+    route: &Route<(), api::Tenant, 1>,
+    name: &str,
+    status: Status,
+) -> Result<ApiResponse, Refusal> {
     require_sudo(context, name)?;
     let object = if status == Status::Active { "resumed tenant" } else { "suspended tenant" };
     context.update_audit(|audit| audit.object = Some(object));
@@ -253,17 +253,17 @@ async fn set_status(context: &Context<'_>, name: &str, status: Status) -> Result
         directory::put(draft, &record)?;
         Ok(record)
     };
-    Ok(ApiResponse::data(&describe(context, &context.write(set).await?)?))
+    respond(route, &describe(context, &context.write(set).await?)?)
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let force = context.input(&routes::DELETE_TENANT)?.force;
     require_sudo(context, name)?;
-    let force = context.params.flag("force")?;
     if !force {
         ensure_unused(context, name)?;
     }
     let record = begin_deletion(context, name, force).await?.ok_or(Refusal::Absent)?;
-    Ok(ApiResponse::data(&describe(context, &record)?))
+    respond(&routes::DELETE_TENANT, &describe(context, &record)?)
 }
 
 /// Visits the record, keys and rows of each tenant, and loads none of them.
@@ -379,30 +379,26 @@ fn note_in_audit(context: &Context<'_>, name: &str) {
 /// Stores an empty tenant, and the invitation of its administrator in the same command.
 async fn with_invitation(
     context: &Context<'_>,
+    wrap_ttl: Option<&str>,
     store: impl Fn(&mut Draft<'_>) -> Result<Record, Refusal>,
-) -> Result<ApiResponse, Refusal> {
-    let ttl_s = invitation::ttl_s(context.params)?;
+) -> Result<api::Tenant, Refusal> {
+    let ttl_s = invitation::ttl_s(wrap_ttl)?;
     let invite = |draft: &mut Draft<'_>| {
         let record = store(draft)?;
         let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
         Ok((record, admin))
     };
     let (record, admin) = context.write(invite).await?;
-    let mut data = describe(context, &record)?;
-    data["admin"] = admin;
-    Ok(ApiResponse::data(&data))
+    Ok(api::Tenant { admin: Some(admin), ..describe(context, &record)? })
 }
 
 /// The summary, with the tenant's numbers.
-fn describe(context: &Context<'_>, record: &Record) -> Result<Value, Refusal> {
+fn describe(context: &Context<'_>, record: &Record) -> Result<api::Tenant, Refusal> {
     let cluster = context.keys()?;
-    let mut data = summary(record);
     let keys = record.keys(&cluster);
     let reader = context.reader().with_scope(record.tenant.scope());
-    data["usage"] = json!(Counts::load(&keys, &reader)?);
-    if record.settings.bytes_max > Some(0) {
-        data["usage"]["bytes"] = json!(Size::load(&keys, &reader)?.bytes());
-    }
+    let Counts { secrets, policies, tokens, mounts } = Counts::load(&keys, &reader)?;
+    let bytes = if record.settings.bytes_max > Some(0) { Some(Size::load(&keys, &reader)?.bytes()) } else { None };
 
     let mut active = 0_u64;
     let mut revoking = 0_u64;
@@ -415,25 +411,43 @@ fn describe(context: &Context<'_>, record: &Record) -> Result<Value, Refusal> {
         }
     }
 
-    data["leases"] = json!({ "active": active, "revoking": revoking });
-    data["deletion_waits_for"] = json!(deletion::waits_for(context.worker, record.tenant.id())?);
-    Ok(data)
+    let ListedTenant { name, id, status, created_time, custom_metadata, limits, .. } = summary(record);
+    Ok(api::Tenant {
+        name,
+        id,
+        status,
+        created_time,
+        custom_metadata,
+        limits,
+        usage: Usage { secrets, policies, tokens, mounts, bytes },
+        leases: Leases { active, revoking },
+        deletion_waits_for: deletion::waits_for(context.worker, record.tenant.id())?,
+        admin: None,
+    })
 }
 
-fn summary(record: &Record) -> Value {
+fn summary(record: &Record) -> ListedTenant {
     let settings = &record.settings;
-    let mut limits = json!({ "rate_max": record.settings.rate_max });
-    limits["bytes_max"] = json!(settings.bytes_max.unwrap_or(0));
-    for (name, limit) in { settings.limits }.named() {
-        limits[format!("{name}_max")] = json!(*limit);
-    }
+    let status = match settings.status {
+        Status::Active => api::ACTIVE,
+        Status::Suspended => api::SUSPENDED,
+        Status::Deleting => api::DELETING,
+    };
 
-    json!({
-        "name": record.tenant.name(),
-        "id": record.tenant.id().to_uuid(),
-        "status": settings.status,
-        "created_time": settings.created.rfc3339(),
-        "custom_metadata": settings.metadata,
-        "limits": limits,
-    })
+    ListedTenant {
+        name: record.tenant.name().to_owned(),
+        id: record.tenant.id().to_uuid(),
+        status: status.to_owned(),
+        created_time: settings.created.rfc3339(),
+        custom_metadata: settings.metadata.clone(),
+        limits: Limits {
+            rate_max: settings.rate_max,
+            secrets_max: settings.limits.secrets,
+            policies_max: settings.limits.policies,
+            tokens_max: settings.limits.tokens,
+            mounts_max: settings.limits.mounts,
+            bytes_max: settings.bytes_max.unwrap_or(0),
+        },
+        attention: None,
+    }
 }

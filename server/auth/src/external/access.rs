@@ -6,29 +6,30 @@ use keyward_core::identity::token::{Token, TokenKind, issue};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::sanitize_policies;
-use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 
+use super::entries::replace;
 use crate::source_cluster;
 
-keyward_wire::settings! {
-    #[derive(Serialize, Deserialize)]
-    #[serde(default)]
-    pub(super) struct Access {
-        policies: Vec<String>,
-        no_default_policy: bool,
-        source_cluster: Option<String> as manual,
-    }
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Access {
+    pub(super) policies: Vec<String>,
+    pub(super) no_default_policy: bool,
+    pub(super) source_cluster: Option<String>,
 }
 
 impl Access {
-    /// Applies the given parameters.
-    pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        self.apply(params)?;
-        self.policies = policies(&self.policies)?;
-        if params.get("source_cluster").is_some() {
-            self.source_cluster = source_cluster::from_params(params)?;
-        }
+    /// Applies the given settings.
+    pub(super) fn update(
+        &mut self,
+        names: Option<&[String]>,
+        no_default_policy: Option<bool>,
+        cluster: Option<&str>,
+    ) -> Result<(), Refusal> {
+        self.policies = policies(names.unwrap_or(&self.policies))?;
+        replace(&mut self.no_default_policy, no_default_policy);
+        replace(&mut self.source_cluster, cluster.map(source_cluster::parse).transpose()?);
         Ok(())
     }
 

@@ -1,19 +1,22 @@
 //! `sys/oauth/denied`: the deny lists of access tokens and SVIDs.
 
+use keyward_api::Hidden;
+use keyward_api::external::{CredentialDenial, CredentialDenialRequest, CredentialDenials};
+use keyward_api::routes::logins::{DENY_CREDENTIAL, LIST_CREDENTIAL_DENIALS, REMOVE_CREDENTIAL_DENIAL};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::identity::external::denied::{self, Addition, DENIALS_MAX, Entry, OWN_DENIALS_MAX, Target};
 use keyward_core::pipeline::author;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Timestamp};
-use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_state::tenant::size::Allowance;
-use keyward_wire::fields::Field;
+use keyward_wire::fields::parse_time;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::access_token::LEEWAY_S;
 use super::entries;
@@ -30,37 +33,26 @@ const USAGE: &str = "give `issuer` with one of `jti` and `subject`, or `spiffe_i
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.oauth.denied.read",
-        pattern: "oauth/denied",
         audit: AuditSpec::system("deny list"),
         handler: Handler::Sync(|context, _| read(context)),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_CREDENTIAL_DENIALS)
     },
     Endpoint {
         name: "sys.oauth.denied.add",
         effect: Effect::Neutral,
         verb: "add",
-        fields: &[
-            Field::text("issuer"),
-            Field::text("jti"),
-            Field::text("subject"),
-            Field::text("spiffe_id"),
-            Field::time("issued_before"),
-            Field::NO_OTHERS,
-        ],
         handler: Handler::Async(|context, _| Box::pin(add(context))),
-        ..WRITE
+        ..WRITE.serving(&DENY_CREDENTIAL)
     },
     Endpoint {
         name: "sys.oauth.denied.remove",
-        pattern: "oauth/denied/*",
         effect: Effect::Widens(Safeguard::Approval),
-        verbs: &[Operation::Delete],
         handler: Handler::Async(|context, id| Box::pin(remove(context, id))),
-        ..WRITE
+        ..WRITE.serving(&REMOVE_CREDENTIAL_DENIAL)
     },
 ];
 
-const WRITE: Endpoint = Endpoint { pattern: "oauth/denied", audit: AuditSpec::config("deny list"), ..Endpoint::WRITE };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("deny list"), ..Endpoint::WRITE };
 
 /// Revokes the caller's own access token.
 pub(crate) async fn deny_own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -83,13 +75,12 @@ pub(crate) async fn deny_own(context: &Context<'_>) -> Result<ApiResponse, Refus
 }
 
 fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let entries: Vec<Value> = denied::entries(context.worker)?.into_iter().map(describe).collect();
-    Ok(ApiResponse::data(&json!({ "entries": entries })))
+    let entries = denied::entries(context.worker)?.into_iter().map(describe).collect();
+    respond(&LIST_CREDENTIAL_DENIALS, &CredentialDenials { entries })
 }
 
 async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let addition = Addition::new(context.worker, requested(context)?)?;
-    let respond = |added| Ok(ApiResponse::data(&describe(added)));
+    let addition = Addition::new(context.worker, requested(context, &context.input(&DENY_CREDENTIAL)?)?)?;
     let decide = |draft: &mut Draft<'_>| {
         draft.allow(Allowance::Unlimited); // a revocation
         let (id, entry) = addition.write(draft, DENIALS_MAX)?;
@@ -101,37 +92,36 @@ async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         context.name_object(&format!("sys/oauth/denied/{}", id.to_uuid()), &format!("{subject} of {}", entry.issuer));
         Ok((id, entry))
     };
-    context.write_with_response(decide, respond).await
+    context.write_with_response(decide, |added| respond(&DENY_CREDENTIAL, &describe(added))).await
 }
 
-fn requested(context: &Context<'_>) -> Result<Entry, Refusal> {
-    let params = context.params;
+fn requested(context: &Context<'_>, request: &CredentialDenialRequest) -> Result<Entry, Refusal> {
     let now = context.worker.app.barrier.now();
-    let given = params.time("issued_before")?;
+    let time = |text| {
+        parse_time(text).ok_or(Refusal::malformed("`issued_before` must be a time in RFC 3339, or Unix seconds"))
+    };
+    let given = request.issued_before.as_deref().map(time).transpose()?;
 
     // An issuer's clock may be ahead, so a credential that exists now can have a later time.
     let issued_before = given.unwrap_or(now.plus_seconds(LEEWAY_S + 1));
     let subject = |name: &str| Target::Subject { name: name.to_owned(), issued_before };
-    let name = params.string("issuer")?;
-    let jti = params.verbatim("jti")?;
-    let sub = params.verbatim("subject")?;
-    let spiffe_id = params.string("spiffe_id")?;
+    let jti = request.jti.as_ref().map(Hidden::expose);
+    let sub = request.subject.as_ref().map(Hidden::expose);
 
-    let (name, target, last_issued) = match (name, jti, sub, spiffe_id) {
-        (Some(name), Some(jti), None, None) if is_claim(&jti) && given.is_none() => {
-            (name, Target::Token(jti.into_owned()), now)
+    let (name, target, last_issued) = match (&request.issuer, jti, sub, &request.spiffe_id) {
+        (Some(name), Some(jti), None, None) if is_claim(jti) && given.is_none() => {
+            (name, Target::Token(jti.to_owned()), now)
         }
-        (Some(name), None, Some(sub), None) if is_claim(&sub) => (name, subject(&sub), issued_before),
+        (Some(name), None, Some(sub), None) if is_claim(sub) => (name, subject(sub), issued_before),
         (None, None, None, Some(text)) => {
-            let id =
-                SpiffeId::parse(&text).ok_or(Refusal::malformed("spiffe_id is not the SPIFFE ID of a workload"))?;
+            let id = SpiffeId::parse(text).ok_or(Refusal::malformed("spiffe_id is not the SPIFFE ID of a workload"))?;
             // An SVID has no limit on its lifetime.
-            return Ok(Entry { issuer: format!("{SCHEME}{}", id.domain), target: subject(&text), expires: None });
+            return Ok(Entry { issuer: format!("{SCHEME}{}", id.domain), target: subject(text), expires: None });
         }
         _ => return Err(Refusal::malformed(USAGE)),
     };
 
-    let issuer = entries::find::<Issuer>(context.worker, &name)?;
+    let issuer = entries::find::<Issuer>(context.worker, name)?;
     let issuer = issuer.ok_or(Refusal::malformed("`issuer` must be a name below sys/oauth/issuers"))?.issuer;
     Ok(Entry { issuer, target, expires: Some(last_issued.plus_seconds(KEPT_S)) })
 }
@@ -144,23 +134,21 @@ async fn remove(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     let entry = denied::entries(context.worker)?.into_iter().find(|(other, _)| *other == id).map(describe);
     let remove = |draft: &mut Draft<'_>| {
         let Some(entry) = &entry else { return Ok(()) };
-        let change =
-            Change::new("deny list", "remove an entry of the deny list").with_texts(format!("{entry:#}\n"), "");
+        let change = Change::new("deny list", "remove an entry of the deny list")
+            .with_texts(format!("{:#}\n", json!(entry)), "");
         changes::gate(draft, context.authorizer()?, &change)?;
         denied::remove(draft, id)
     };
     context.write_no_content(remove).await
 }
 
-fn describe((id, entry): (Id, Entry)) -> Value {
-    let mut shown =
-        json!({ "id": id.to_uuid(), "issuer": entry.issuer, "expire_time": entry.expires.map(Timestamp::rfc3339) });
+fn describe((id, entry): (Id, Entry)) -> CredentialDenial {
+    let expire_time = entry.expires.map(Timestamp::rfc3339);
+    let shown = CredentialDenial { id: id.to_uuid(), issuer: entry.issuer, expire_time, ..CredentialDenial::default() };
     match entry.target {
-        Target::Token(jti) => shown["jti"] = jti.into(),
+        Target::Token(jti) => CredentialDenial { jti: Some(jti), ..shown },
         Target::Subject { name, issued_before } => {
-            shown["subject"] = name.into();
-            shown["issued_before"] = issued_before.rfc3339().into();
+            CredentialDenial { subject: Some(name), issued_before: Some(issued_before.rfc3339()), ..shown }
         }
     }
-    shown
 }

@@ -1,31 +1,36 @@
 //! The rows and endpoints that issuers, trust domains and workloads have in common.
 
+use keyward_api::envelope::{KeyList, ListQuery};
+use keyward_api::route::Route;
 use keyward_approvals::administration::{Administrator, Target};
 use keyward_core::error::Refusal;
 use keyward_core::identity::external::Ids;
 use keyward_core::identity::lease_orders::{self, Selector};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::pipeline::{author, listing};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
-use keyward_policy::Operation;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::{Columns, Draft, Opened};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::keys::{KeySource, Location};
 use crate::membership;
 use crate::text::{self, quoted};
 
-/// Settings that an administrator writes under a name. They are stored and shown with the names of their parameters.
+/// Settings that an administrator writes under a name. They are stored with the names of their parameters.
 pub(super) trait Entry: Default + Serialize + DeserializeOwned + 'static {
+    /// The response to a read.
+    type Description: Serialize + 'static;
+    /// The request of a write.
+    type Change: DeserializeOwned + 'static;
+
     /// The prefix of the row keys in [`Table::Tenants`].
     const PREFIX: &'static [u8];
     /// The name in messages and audit records.
@@ -34,11 +39,15 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + 'static {
     const COUNT_MAX: usize;
     /// The largest row.
     const BYTES_MAX: usize;
-    /// The parameters. Any other is refused, since a misspelt one would leave out a restriction.
-    const PARAMETERS: &'static [Field];
+    const LIST: &'static Route<ListQuery, KeyList>;
+    const GET: &'static Route<(), Self::Description, 1>;
+    const WRITE: &'static Route<Self::Change, (), 1>;
+    const DELETE: &'static Route<(), (), 1>;
 
-    /// Applies the given parameters, and checks the result.
-    fn update(&mut self, context: &Context<'_>, name: &str) -> Result<(), Refusal>;
+    /// Applies a change, and checks the result.
+    fn update(&mut self, context: &Context<'_>, name: &str, change: Self::Change) -> Result<(), Refusal>;
+
+    fn describe(self) -> Self::Description;
 
     /// The text by which a credential selects it. No two entries have the same, and it never changes.
     fn selector(&self, name: &str) -> String;
@@ -72,36 +81,32 @@ pub(super) struct Named<T> {
 }
 
 /// The endpoints that list, read, write and delete entries.
-pub(super) const fn endpoints<T: Entry>(
-    [folder, pattern]: [&'static str; 2],
-    names: [&'static str; 4],
-) -> [Endpoint; 4] {
-    let reads = Endpoint { pattern, audit: AuditSpec::system(T::NOUN), ..Endpoint::READ };
-    let writes = Endpoint { pattern, audit: AuditSpec::config(T::NOUN), ..Endpoint::WRITE };
+pub(super) const fn endpoints<T: Entry>(names: [&'static str; 4]) -> [Endpoint; 4] {
+    let reads = Endpoint { audit: AuditSpec::system(T::NOUN), ..Endpoint::READ };
+    let writes = Endpoint { audit: AuditSpec::config(T::NOUN), ..Endpoint::WRITE };
     [
-        Endpoint {
-            name: names[0],
-            pattern: folder,
-            verbs: &[Operation::List],
-            handler: Handler::Sync(|context, _| list::<T>(context)),
-            ..reads
-        },
-        Endpoint { name: names[1], handler: Handler::Sync(read::<T>), ..reads },
+        Endpoint { name: names[0], handler: Handler::Sync(|context, _| list::<T>(context)), ..reads.serving(T::LIST) },
+        Endpoint { name: names[1], handler: Handler::Sync(read::<T>), ..reads.serving(T::GET) },
         Endpoint {
             name: names[2],
-            fields: T::PARAMETERS,
             effect: Effect::Widens(Safeguard::Membership),
             handler: Handler::Async(|context, name| Box::pin(write::<T>(context, name))),
-            ..writes
+            ..writes.serving(T::WRITE)
         },
         Endpoint {
             name: names[3],
             effect: Effect::Neutral,
-            verbs: &[Operation::Delete],
             handler: Handler::Async(|context, name| Box::pin(delete::<T>(context, name))),
-            ..writes
+            ..writes.serving(T::DELETE)
         },
     ]
+}
+
+/// Replaces a setting, if the request gives it.
+pub(super) fn replace<T>(setting: &mut T, given: Option<T>) {
+    if let Some(value) = given {
+        *setting = value;
+    }
 }
 
 /// All entries of a kind.
@@ -130,10 +135,11 @@ fn list<T: Entry>(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    Ok(ApiResponse::data(&json!(find::<T>(context.worker, name)?.ok_or(Refusal::Absent)?)))
+    respond(T::GET, &find::<T>(context.worker, name)?.ok_or(Refusal::Absent)?.describe())
 }
 
 async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let change = context.input(T::WRITE)?;
     require_sudo(context)?;
     text::check_name(name)?;
 
@@ -144,7 +150,7 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiRespons
     let selector = settings.selector(name);
     let location = settings.location();
     let old_grants = settings.grants();
-    settings.update(context, name)?;
+    settings.update(context, name, change)?;
 
     // Credentials select the entry by this text, and their leases would not follow a change.
     if before.is_some() && settings.selector(name) != selector {

@@ -1,7 +1,6 @@
 //! The claims of access tokens that do not follow RFC 9068, and the presets for well-known issuers.
 
 use keyward_core::error::Refusal;
-use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -15,18 +14,16 @@ const KIND_CLAIMS: [&str; 5] = ["typ", "token_use", "token_type", "tokenType", "
 /// The largest `backdating_s` of a preset.
 pub(super) const BACKDATING_S_MAX: i64 = 300;
 
-keyward_wire::settings! {
-    /// The audience and the claim names of one issuer. An empty setting selects the default.
-    #[derive(PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(default)]
-    pub(super) struct Profile {
-        pub(super) preset: String,
-        pub(super) audience: Vec<String>,
-        pub(super) subject_claim: String,
-        pub(super) client_id_claim: String,
-        pub(super) token_id_claim: String,
-        pub(super) scope_claim: String,
-    }
+/// The audience and the claim names of one issuer. An empty setting selects the default.
+#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Profile {
+    pub(super) preset: String,
+    pub(super) audience: Vec<String>,
+    pub(super) subject_claim: String,
+    pub(super) client_id_claim: String,
+    pub(super) token_id_claim: String,
+    pub(super) scope_claim: String,
 }
 
 /// The settings that fit a product's default tokens.
@@ -66,9 +63,8 @@ impl Preset {
 }
 
 impl Profile {
-    /// Applies the given parameters.
-    pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        self.apply(params)?;
+    /// Drops empty audiences, and checks the settings.
+    pub(super) fn check(&mut self) -> Result<(), Refusal> {
         self.audience.retain(|name| !name.is_empty());
         if !self.audience.iter().all(|name| is_claim(name)) {
             return Err(Refusal::malformed("audience must list values of `aud`, such as api://keyward"));

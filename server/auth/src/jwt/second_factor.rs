@@ -15,9 +15,9 @@ keyward_wire::settings! {
     #[derive(Serialize, Deserialize)]
     pub(crate) struct TrustedClaims {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        mfa_amr: Vec<String>,
+        pub(crate) mfa_amr: Vec<String>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        mfa_acr: Vec<String>,
+        pub(crate) mfa_acr: Vec<String>,
     }
 }
 
@@ -25,6 +25,11 @@ impl TrustedClaims {
     /// Applies the given parameters.
     pub(crate) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
         self.apply(params)?;
+        self.check()
+    }
+
+    /// Drops empty values, and refuses those that could never match or are no second factor.
+    pub(crate) fn check(&mut self) -> Result<(), Refusal> {
         for (name, values) in [("mfa_amr", &mut self.mfa_amr), ("mfa_acr", &mut self.mfa_acr)] {
             values.retain(|value| !value.is_empty());
             if values.iter().any(|value| value.contains(|c: char| c.is_whitespace() || c == '"')) {

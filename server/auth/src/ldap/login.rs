@@ -94,9 +94,13 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     .with_lineage(by_name.into_iter().collect()))
 }
 
-/// The password of a login or a trial; empty if there is none.
-pub(super) fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    let password = Hidden::new(context.params.verbatim("password")?.unwrap_or_default());
+/// The password of a login; empty if there is none.
+fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
+    check_password(context, Hidden::new(context.params.verbatim("password")?.unwrap_or_default()))
+}
+
+/// Refuses a password that must not reach a directory.
+pub(super) fn check_password(context: &Context<'_>, password: Hidden) -> Result<Hidden, Refusal> {
     // To a directory that ends a password at NUL, it could be empty.
     if password.expose().len() > DIRECTORY_PASSWORD_BYTES_MAX || password.expose().contains('\0') {
         return Err(causes::reject(context, INVALID_CREDENTIALS, "the password is too long, or has a NUL character"));

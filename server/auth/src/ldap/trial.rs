@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 
 use keyward_api::login_test::{LoginTest, PolicySource};
+use keyward_api::routes::logins::TEST_LOGIN;
 use keyward_connectors::ldap::Password;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::login::Logins;
 use keyward_core::rows::Applied;
 use keyward_policy::sanitize_policies;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::accounts::{self, Record};
 use super::config::Config;
@@ -26,7 +27,7 @@ const NO_ID: &str = "the entry has no readable entryUUID, objectGUID or nsUnique
 
 pub(super) async fn run(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?;
-    let given = login::password(context)?;
+    let given = login::check_password(context, context.input(&TEST_LOGIN)?.password.unwrap_or_default())?;
     let config = Config::require(context.worker, mount)?;
     let password = Password::new(given.expose().as_bytes());
     let has_password = password.is_some();
@@ -51,7 +52,7 @@ pub(super) async fn run(context: &Context<'_>, name: &str) -> Result<ApiResponse
         Err(fault) => test.error = Some(fault.cause()?.to_owned()),
     }
 
-    Ok(ApiResponse::data(&json!(test)).and_warn(warnings))
+    Ok(respond(&TEST_LOGIN, &test)?.and_warn(warnings))
 }
 
 fn add_policies(context: &Context<'_>, config: &Config, user: Record, test: &mut LoginTest) -> Result<(), Refusal> {

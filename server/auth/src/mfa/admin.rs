@@ -1,12 +1,14 @@
 //! Vault's routes that generate and destroy keys. Such a key counts at once, and comes without recovery codes.
 
 use keyward_api::mfa::Status;
+use keyward_api::routes::mfa::GET_ENTITY_MFA_STATUS;
 use keyward_approvals::administration::{Administrator, Target};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::rows::Applied;
 use keyward_model::Id;
@@ -59,10 +61,9 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "identity.mfa.status",
-        pattern: "mfa/status/*",
         audit: AuditSpec::system("second factor"),
         handler: Handler::Sync(status),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&GET_ENTITY_MFA_STATUS)
     },
 ];
 
@@ -82,7 +83,7 @@ fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let entity = entity_by_id(&mut Applied::of(context.worker)?, id)?;
     let mut status = Status::default();
     own::describe(context, &entity.ok_or(Refusal::malformed("invalid entity ID"))?, &mut status)?;
-    own::with_data(ApiResponse::ok_empty(), &status)
+    respond(&GET_ENTITY_MFA_STATUS, &status)
 }
 
 async fn generate(context: &Context<'_>, owner: Owner) -> Result<ApiResponse, Refusal> {

@@ -1,11 +1,14 @@
 //! Enrolment: a person gets a key, and confirms with one code that her app has it.
 
+use keyward_api::mfa::{Enrolment, RecoveryCodes};
+use keyward_api::routes::mfa::{CONFIRM_MFA, ENROL_MFA};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::token::{self, Session};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler};
 use keyward_core::pipeline::login::Issued;
 use keyward_core::tables::mounts::Mount;
@@ -14,7 +17,6 @@ use keyward_model::event::EventKind;
 use keyward_notifications::Notification;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::config::{Config, Method};
 use super::factors::{Factor, Factors, Unconfirmed};
@@ -27,28 +29,25 @@ const ACCOUNT_CHARS_MAX: usize = 64;
 
 pub(super) const ENROL: Endpoint = Endpoint {
     name: "sys.mfa.enrol",
-    pattern: "mfa/enrol",
     credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "enrol",
     accepts_enrolment_token: true,
-    fields: own::METHOD,
     handler: Handler::Async(|context, _| Box::pin(enrol(context))),
-    ..own::writes(EventKind::SysConfig, "unconfirmed second factor")
+    ..own::writes(EventKind::SysConfig, "unconfirmed second factor").serving(&ENROL_MFA)
 };
 pub(super) const CONFIRM: Endpoint = Endpoint {
     name: "sys.mfa.confirm",
-    pattern: "mfa/confirm",
     credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "confirm",
     accepts_enrolment_token: true,
-    fields: own::CODE,
     handler: Handler::Async(|context, _| Box::pin(confirm(context))),
-    ..own::writes(EventKind::MfaEnrolled, "second factor")
+    ..own::writes(EventKind::MfaEnrolled, "second factor").serving(&CONFIRM_MFA)
 };
 
 async fn enrol(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let choice = context.input(&ENROL_MFA)?;
     let session = own::caller(context)?;
     let tables = context.worker.tables()?;
     let token = &session.token;
@@ -71,7 +70,7 @@ async fn enrol(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             config.put(draft)?;
         }
 
-        let method = match own::named_method(context, &config)? {
+        let method = match own::named_method(&choice, &config)? {
             Some(method) => method,
             None => obvious_method(draft, &config, mount, &entity, &factors)?,
         };
@@ -80,19 +79,19 @@ async fn enrol(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         let key = method.generate_key(draft.entropy());
         let expires = draft.now().plus_seconds(ENROLMENT_WAIT_S);
         let account: String = login.alias.chars().take(ACCOUNT_CHARS_MAX).collect();
-        let data = json!({
-            "expires_at": expires.rfc3339(),
-            "method_id": method.id.to_uuid(),
-            "secret": key.secret,
-            "url": key.url(&method.issuer, &account),
-        });
+        let data = Enrolment {
+            method_id: method.id.to_uuid(),
+            url: key.url(&method.issuer, &account),
+            secret: key.secret.clone(),
+            expires_at: expires.rfc3339(),
+        };
 
         let factor = Factor { method: method.id, key, created: draft.now() };
         factors.unconfirmed = Some(Unconfirmed { factor, token: session.key, expires });
         factors.put(draft, entity.id)?;
         Ok(data)
     });
-    Ok(ApiResponse::data(&data.await?))
+    respond(&ENROL_MFA, &data.await?)
 }
 
 fn not_a_person() -> Refusal {
@@ -121,8 +120,9 @@ fn obvious_method<'a>(
 }
 
 async fn confirm(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let given = context.input(&CONFIRM_MFA)?;
     let session = own::caller(context)?;
-    let code = own::code(context)?;
+    let code = own::code(&given)?;
     let tables = context.worker.tables()?;
     let confirmed = context.write(|draft| {
         let config = Config::get(draft)?;
@@ -160,7 +160,7 @@ async fn confirm(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Some(issued) => issued.response(),
         None => own::successor_response(context, successor)?,
     };
-    own::with_data(response, &json!({ "asked_at_login": is_asked, "recovery_codes": codes }))
+    own::with_data(response, &CONFIRM_MFA, &RecoveryCodes { recovery_codes: codes, asked_at_login: Some(is_asked) })
 }
 
 /// Completes the login of a token that could only enrol, if `method` meets all its enforcements. Otherwise the person

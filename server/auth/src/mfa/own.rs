@@ -2,76 +2,68 @@
 
 use keyward_api::Hidden;
 use keyward_api::error::Code;
-use keyward_api::mfa::{self, NOT_ENROLLED, Status, Verified};
+use keyward_api::mfa::{self, Code, MethodChoice, NOT_ENROLLED, RecoveryCodes, Status, Verified};
+use keyward_api::route::Route;
+use keyward_api::routes::mfa::{GET_MFA_STATUS, REMOVE_MFA, REPLACE_RECOVERY_CODES, VERIFY_MFA};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::{self, Rows};
 use keyward_core::identity::token::{self, Session, Token, TokenKind, batch};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, ScopeRule};
 use keyward_core::rows::Applied;
 use keyward_model::event::EventKind;
 use keyward_model::{Secret, Timestamp};
 use keyward_notifications::Notification;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::{ApiResponse, ResponseBody};
-use serde_json::json;
 
 use super::config::{Config, Method};
 use super::factors::Factors;
 use super::pending::{self, Pending};
 use super::recovery::normalise;
 use super::{attempt, notify, required};
-use crate::identity::{audit, text};
+use crate::identity::audit;
 
 /// Seconds for which a second factor allows changes to a person's factors.
 const RECENT_S: i64 = 300;
-pub(super) const CODE: &[Field] = &[Field::text("code")];
-pub(super) const METHOD: &[Field] = &[Field::text("method")];
 
 pub(super) const STATUS: Endpoint = Endpoint {
     name: "sys.mfa.status",
-    pattern: "mfa/status",
     scopes: ScopeRule::Open,
     guard: Guard::Authenticated,
     accepts_enrolment_token: true,
     audit: AuditSpec::system("second factor"),
     handler: Handler::Sync(|context, _| status(context)),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&GET_MFA_STATUS)
 };
 pub(super) const VERIFY: Endpoint = Endpoint {
     name: "sys.mfa.verify",
-    pattern: "mfa/verify",
     credential: Some(&credential::TOKEN),
     effect: Effect::Neutral,
     verb: "verify",
     scopes: ScopeRule::Open,
     // A person who must enrol in a further method first proves the one that she has.
     accepts_enrolment_token: true,
-    fields: CODE,
     handler: Handler::Async(|context, _| Box::pin(verify(context))),
-    ..writes(EventKind::MfaVerified, "second factor")
+    ..writes(EventKind::MfaVerified, "second factor").serving(&VERIFY_MFA)
 };
 pub(super) const RECOVERY_CODES: Endpoint = Endpoint {
     name: "sys.mfa.recovery-codes",
-    pattern: "mfa/recovery-codes",
     credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "replace",
-    fields: &[],
     handler: Handler::Async(|context, _| Box::pin(replace_recovery_codes(context))),
-    ..writes(EventKind::MfaEnrolled, "recovery codes")
+    ..writes(EventKind::MfaEnrolled, "recovery codes").serving(&REPLACE_RECOVERY_CODES)
 };
 pub(super) const REMOVE: Endpoint = Endpoint {
     name: "sys.mfa.remove",
-    pattern: "mfa/remove",
     effect: Effect::Neutral,
     verb: "remove",
-    fields: METHOD,
     handler: Handler::Async(|context, _| Box::pin(remove(context))),
-    ..writes(EventKind::MfaRemoved, "second factor")
+    ..writes(EventKind::MfaRemoved, "second factor").serving(&REMOVE_MFA)
 };
 
 /// A batch token that replaces the caller's.
@@ -150,15 +142,16 @@ pub(super) fn needs_external() -> Refusal {
     Refusal::Forbidden(text.into())
 }
 
-/// The normalised parameter `code`.
-pub(super) fn code(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    let code = context.params.string("code")?.map(|code| normalise(&code));
-    code.filter(|code| !code.expose().is_empty()).ok_or(Refusal::malformed("missing code"))
+/// The normalised code of a request.
+pub(super) fn code(given: &Code) -> Result<Hidden, Refusal> {
+    Some(normalise(given.code.expose()))
+        .filter(|code| !code.expose().is_empty())
+        .ok_or(Refusal::malformed("missing code"))
 }
 
-/// The method that the parameter `method` names, if it is given.
-pub(super) fn named_method<'a>(context: &Context<'_>, config: &'a Config) -> Result<Option<&'a Method>, Refusal> {
-    text(context, "method")?.map(|name| config.require(&name)).transpose()
+/// The method that a request names, if any.
+pub(super) fn named_method<'a>(choice: &MethodChoice, config: &'a Config) -> Result<Option<&'a Method>, Refusal> {
+    choice.method.as_deref().filter(|name| !name.is_empty()).map(|name| config.require(name)).transpose()
 }
 
 /// The only one of `methods`; `None` if there is none.
@@ -200,8 +193,12 @@ pub(super) fn successor_response(context: &Context<'_>, successor: Successor) ->
     )
 }
 
-/// Sets the `data` of a response.
-pub(super) fn with_data(mut response: ApiResponse, data: &impl serde::Serialize) -> Result<ApiResponse, Refusal> {
+/// Adds the route's message to a response that may have an `auth`.
+pub(super) fn with_data<Out: serde::Serialize>(
+    mut response: ApiResponse,
+    _: &Route<Code, Out>,
+    data: &Out,
+) -> Result<ApiResponse, Refusal> {
     if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.data = Some(serde_json::to_vec(data).map_err(Refusal::internal)?);
     }
@@ -256,13 +253,14 @@ fn status(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         describe(context, &entity, &mut status)?;
     }
 
-    with_data(ApiResponse::ok_empty(), &status)
+    respond(&GET_MFA_STATUS, &status)
 }
 
 async fn verify(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let given = context.input(&VERIFY_MFA)?;
     let session = caller(context)?;
     // The code is not tied to a method, so any of the person's factors may match it.
-    let codes = [(None, code(context)?)];
+    let codes = [(None, code(&given)?)];
     let (verified, successor) = attempt::write(context, |draft, attempt| {
         let config = Config::cached(context, draft)?;
         let (entity, mut factors) = factors(context, draft, &config, &session.token)?;
@@ -277,7 +275,7 @@ async fn verify(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Ok((Verified { mfa_at, used_recovery_code, recovery_codes_left }, step_up(draft, session)?))
     })
     .await?;
-    with_data(successor_response(context, successor)?, &verified)
+    with_data(successor_response(context, successor)?, &VERIFY_MFA, &verified)
 }
 
 async fn replace_recovery_codes(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -295,15 +293,16 @@ async fn replace_recovery_codes(context: &Context<'_>) -> Result<ApiResponse, Re
         notify(draft, &entity, Notification::new("mfa.recovery_codes_replaced", "Recovery codes were replaced"))?;
         Ok(codes)
     });
-    Ok(ApiResponse::data(&json!({ "recovery_codes": codes.await? })))
+    respond(&REPLACE_RECOVERY_CODES, &RecoveryCodes { recovery_codes: codes.await?, asked_at_login: None })
 }
 
 async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let choice = context.input(&REMOVE_MFA)?;
     let token = &caller(context)?.token;
     let decide = |draft: &mut Draft<'_>| {
         let config = Config::get(draft)?;
         let (entity, factors) = factors(context, draft, &config, token)?;
-        let method = match named_method(context, &config)? {
+        let method = match named_method(&choice, &config)? {
             Some(method) if factors.has(method.id) => Some(method),
             Some(_) => None,
             None => only(config.methods.iter().filter(|method| factors.has(method.id)))?,

@@ -1,10 +1,13 @@
 //! Whose logins need a second factor: those of a person who has enrolled, and those that an enforcement names.
 
+use keyward_api::mfa;
+use keyward_api::routes::mfa::REQUIRE_MFA;
 use keyward_api::team::SecondFactor;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler};
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::pipeline::names::{self, Kind};
@@ -14,9 +17,7 @@ use keyward_core::tables::mounts::{Mount, MountTable};
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use super::config::{Config, Enforcement, Method};
 use super::enforcements::check_count;
@@ -25,12 +26,10 @@ use crate::members::require_right;
 
 pub(super) const REQUIRE: Endpoint = Endpoint {
     name: "sys.mfa.require",
-    pattern: "mfa/require/**",
     effect: Effect::Neutral,
     audit: AuditSpec::config("login enforcement"),
-    fields: &[Field::NO_OTHERS],
     handler: Handler::Async(|context, who| Box::pin(require(context, who))),
-    ..Endpoint::WRITE
+    ..Endpoint::WRITE.serving(&REQUIRE_MFA)
 };
 
 /// The second factor of an entity; `None` if it neither has nor needs one.
@@ -130,5 +129,6 @@ async fn require(context: &Context<'_>, who: &str) -> Result<ApiResponse, Refusa
         check_count(config.enforcements.len())?;
         config.put(draft)
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::data(&json!({ "path": path })))).await
+    let written = mfa::Enforcement { path };
+    context.write_with_response(decide, |()| respond(&REQUIRE_MFA, &written)).await
 }

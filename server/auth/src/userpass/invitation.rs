@@ -258,10 +258,10 @@ pub fn read(context: &Context<'_>) -> Result<Invitee, Refusal> {
 ///
 /// # Errors
 /// As [`read`], or the password is too short or too long.
-pub async fn chosen_password(context: &Context<'_>) -> Result<PasswordHash, Refusal> {
+pub async fn chosen_password(context: &Context<'_>, password: &Hidden) -> Result<PasswordHash, Refusal> {
     // First, so that only the holder of an invitation can have a password hashed.
     read(context)?;
-    super::password::chosen(context).await
+    super::password::chosen(context, password).await
 }
 
 /// Sets the password and revokes the invitation in one command.

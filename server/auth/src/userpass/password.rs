@@ -4,7 +4,8 @@
 //! They hold for the users of `people add`, and for those with its policy for changing one's password. Vault's clients
 //! manage all other users as in Vault.
 
-use keyward_api::team::check_password;
+use keyward_api::Hidden;
+use keyward_api::team::{PasswordChange, check_password};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
@@ -28,7 +29,7 @@ const NEEDS_PRESENT: &str = "permission denied: changing your own password needs
 ///
 /// # Errors
 /// The caller has no such login or may not change its password, the present one is wrong, or the new one is too short.
-pub async fn change_own(context: &Context<'_>) -> Result<(), Refusal> {
+pub async fn change_own(context: &Context<'_>, change: &PasswordChange) -> Result<(), Refusal> {
     let session = context.session()?;
     let tables = context.worker.tables()?;
     let own = session.token.login.as_ref().and_then(|login| Some((tables.mounts.by_id(login.mount)?, &login.alias)));
@@ -41,8 +42,8 @@ pub async fn change_own(context: &Context<'_>) -> Result<(), Refusal> {
     require_right(context, &path)?;
     context.worker.check_may_set_password(session)?;
 
-    let present = verify_present(context, mount, name).await?;
-    let new = chosen(context).await?;
+    let present = verify_present(context, mount, name, &change.current_password).await?;
+    let new = chosen(context, &change.password).await?;
     let decide = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, mount)?;
         let user = user::get(draft, mount.id, name)?.filter(|user| user.password() == present);
@@ -55,10 +56,10 @@ pub async fn change_own(context: &Context<'_>) -> Result<(), Refusal> {
     context.write(decide).await
 }
 
-/// Hashes the parameter `password`, which a person has chosen.
-pub(super) async fn chosen(context: &Context<'_>) -> Result<PasswordHash, Refusal> {
-    check_password(&context.params.verbatim("password")?.unwrap_or_default()).map_err(Refusal::malformed)?;
-    user::hash_from_params(context).await?.ok_or_else(|| Refusal::internal("a checked password is missing"))
+/// Hashes a password that a person has chosen.
+pub(super) async fn chosen(context: &Context<'_>, password: &Hidden) -> Result<PasswordHash, Refusal> {
+    check_password(password.expose()).map_err(Refusal::malformed)?;
+    user::hash_new(context, SecretBytes::new(password.expose().as_bytes().to_vec())).await
 }
 
 /// Applies the rules to a password that one of Vault's routes gives to `user`. Call it before the user is stored.
@@ -107,10 +108,16 @@ fn require_right(context: &Context<'_>, path: &str) -> Result<(), Refusal> {
 }
 
 /// Returns the stored hash. A wrong password counts as a failed login, so this route allows no more guesses.
-async fn verify_present(context: &Context<'_>, mount: &Mount, name: &str) -> Result<PasswordHash, Refusal> {
-    let given = context.params.verbatim("current_password")?.filter(|it| (1..=PASSWORD_BYTES_MAX).contains(&it.len()));
-    let given = given.ok_or_else(|| Refusal::malformed("give your present password as `current_password`"))?;
-    let given = SecretBytes::new(given.into_owned().into_bytes());
+async fn verify_present(
+    context: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    given: &Hidden,
+) -> Result<PasswordHash, Refusal> {
+    if !(1..=PASSWORD_BYTES_MAX).contains(&given.expose().len()) {
+        return Err(Refusal::malformed("give your present password as `current_password`"));
+    }
+    let given = SecretBytes::new(given.expose().as_bytes().to_vec());
 
     let permit = context.worker.app.state::<Logins>().hash_limiter.acquire(context.request.source).await?;
     let proof = login::verify_password(context, &permit, mount, name, given);

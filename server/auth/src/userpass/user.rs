@@ -133,11 +133,16 @@ pub(super) async fn hash_from_params(context: &Context<'_>) -> Result<Option<Pas
             let refused = |error: BcryptError| Refusal::malformed(error.to_string());
             PasswordHash::from_bcrypt(&hash).map(Some).map_err(refused)
         }
-        (Some(password), None) if password.expose().len() > PASSWORD_BYTES_MAX => {
-            Err(Refusal::malformed(format!("a password has {PASSWORD_BYTES_MAX} bytes at most")))
-        }
-        (Some(password), None) => hash_password(context, password).await.map(Some),
+        (Some(password), None) => hash_new(context, password).await.map(Some),
     }
+}
+
+/// Hashes a new password, unless it is too long.
+pub(super) async fn hash_new(context: &Context<'_>, password: SecretBytes) -> Result<PasswordHash, Refusal> {
+    if password.expose().len() > PASSWORD_BYTES_MAX {
+        return Err(Refusal::malformed(format!("a password has {PASSWORD_BYTES_MAX} bytes at most")));
+    }
+    hash_password(context, password).await
 }
 
 /// Hashes a password, within the limit on concurrent hashes.

@@ -3,21 +3,21 @@
 mod access;
 mod places;
 
-use keyward_api::directory::{self as api, Matches};
+use keyward_api::directory::{self as api, Matches, PartyQuery};
+use keyward_api::routes::team::{SEARCH_DIRECTORY, SHOW_ACCESS};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
-use keyward_core::pipeline::names::{self, Directory, Kind, Listing, Login, Party};
+use keyward_core::pipeline::names::{self, Directory, Listing, Login, Party};
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// The parties on a page, unless the request has a `limit`.
-const PAGE: i64 = 100;
+const PAGE: usize = 100;
 /// The highest `limit`, and the most `ids`.
 const PAGE_MAX: usize = 1000;
 
@@ -25,45 +25,29 @@ const PAGE_MAX: usize = 1000;
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.directory.search",
-        pattern: "directory/search",
-        fields: &[
-            Field::text("q").help("A part of a name, in any case."),
-            Field::text("name").help("A whole name, whose readings are wanted."),
-            Field::text("ids").help("Ids of entities and groups, separated by commas."),
-            Field::text("kind").help("`person`, `machine` or `group`."),
-            Field::text("after").help("The `next` of the previous page."),
-            Field::int("limit"),
-        ],
         handler: Handler::Async(|context, _| Box::pin(search(context))),
-        ..SYS_READ
+        ..SYS_READ.serving(&SEARCH_DIRECTORY)
     },
     Endpoint {
         name: "sys.directory.access",
-        pattern: "directory/access",
-        fields: &[Field::text("name").help("A person, machine or group.")],
         handler: Handler::Async(|context, _| Box::pin(access::show(context))),
-        ..SYS_READ
+        ..SYS_READ.serving(&SHOW_ACCESS)
     },
 ];
 
 async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let params = context.params;
-    let kind = match &*params.text("kind")? {
-        "" => None,
-        "person" => Some(Kind::Person),
-        "machine" => Some(Kind::Machine),
-        "group" => Some(Kind::Group),
-        _ => return Err(Refusal::malformed("`kind` must be `person`, `machine` or `group`")),
-    };
-    let limit = usize::try_from(params.int("limit")?.unwrap_or(PAGE)).ok().filter(|it| (1..=PAGE_MAX).contains(it));
-    let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_MAX}")))?;
+    let query = context.input(&SEARCH_DIRECTORY)?;
+    let limit = query.limit.unwrap_or(PAGE);
+    if !(1..=PAGE_MAX).contains(&limit) {
+        return Err(Refusal::malformed(format!("`limit` must be from 1 to {PAGE_MAX}")));
+    }
 
-    let all = find(context, kind).await?;
-    let after = params.text("after")?;
-    let found = &all[all.partition_point(|(key, _)| key.as_str() <= &*after)..];
+    let all = find(context.worker, &query).await?;
+    let after = query.after.as_deref().unwrap_or_default();
+    let found = &all[all.partition_point(|(key, _)| key.as_str() <= after)..];
     let next = if found.len() > limit { found.get(limit - 1).map(|(key, _)| key.clone()) } else { None };
 
-    let is_by_id = params.string("ids")?.is_some();
+    let is_by_id = query.ids.is_some();
     let mut parties = Vec::new();
     for (index, (_, party)) in all.iter().enumerate().skip(all.len() - found.len()).take(limit) {
         // A label asks every auth method, so a list has one only where a name repeats.
@@ -75,21 +59,20 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         tokio::task::coop::consume_budget().await;
     }
 
-    Ok(ApiResponse::data(&json!(Matches { parties, total: all.len(), next })))
+    respond(&SEARCH_DIRECTORY, &Matches { parties, total: all.len(), next })
 }
 
-async fn find(context: &Context<'_>, kind: Option<Kind>) -> Result<Listing, Refusal> {
-    let worker = context.worker;
-    let mut found = if let Some(name) = context.params.string("name")? {
-        names::find(worker, &name)?
-    } else if let Some(ids) = context.params.string("ids")? {
-        of_ids(worker, &ids)?
+async fn find(worker: &Worker, query: &PartyQuery) -> Result<Listing, Refusal> {
+    let mut found = if let Some(name) = &query.name {
+        names::find(worker, name)?
+    } else if let Some(ids) = &query.ids {
+        of_ids(worker, ids)?
     } else {
-        let text = context.params.text("q")?;
-        return Directory::load(worker).await?.search(worker, &text, kind).await;
+        let text = query.q.as_deref().unwrap_or_default();
+        return Directory::load(worker).await?.search(worker, text, query.kind).await;
     };
 
-    found.retain(|party| kind.is_none_or(|kind| party.kind == kind));
+    found.retain(|party| query.kind.is_none_or(|kind| party.kind == kind));
     Ok(names::listing(found))
 }
 

@@ -9,15 +9,16 @@ pub(crate) mod rule;
 mod target;
 pub(crate) mod until;
 
-use keyward_api::team::{Entries, Entry, EntryChange, EntryResult};
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REMOVE_ACCESS};
+use keyward_api::team::{Entries, Entry, EntryResult, Level};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_model::secret_uri::covers;
 use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -25,39 +26,24 @@ pub use self::renewal::has_outdated_access;
 pub(crate) use self::renewal::renew;
 use self::rule::{Rule, Selection};
 use self::target::Target;
+use crate::members;
 use crate::steps::{Steps, denied};
-use crate::{body, members, respond};
-
-pub(crate) const FIELDS: &[Field] = &[
-    Field::text("who"),
-    Field::text("level"),
-    Field::text("path"),
-    Field::text("until"),
-    Field::text("purpose"),
-    Field::text("reason"),
-    Field::NO_OTHERS,
-];
-
-pub(crate) const REMOVAL_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("document"), Field::NO_OTHERS];
-
-pub(crate) const LIST_FIELDS: &[Field] =
-    &[Field::text("who"), Field::text("path"), Field::int("limit"), Field::text("after"), Field::NO_OTHERS];
 
 /// The ACL path of the rules.
 const RULES_PATH: &str = "sys/authz/policies";
 
 pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let query = context.input(&LIST_ACCESS_ENTRIES)?;
     require_read(context)?;
     let worker = context.worker;
-    let after = context.params.text("after")?;
-    let limit = match context.params.int("limit")? {
-        Some(limit @ 1..) => usize::try_from(limit).unwrap_or(usize::MAX),
-        Some(_) => return Err(Refusal::malformed("`limit` must be at least 1")),
-        None => usize::MAX,
-    };
+    let after = query.after.unwrap_or_default();
+    let limit = query.limit.unwrap_or(usize::MAX);
+    if limit == 0 {
+        return Err(Refusal::malformed("`limit` must be at least 1"));
+    }
 
-    let path = context.params.string("path")?.map(|path| target::normalise(&path));
-    let principal = match context.params.string("who")? {
+    let path = query.path.map(|path| target::normalise(&path));
+    let principal = match query.who {
         Some(who) => Some(principal_named(worker, &who).await?),
         None => None,
     };
@@ -71,12 +57,12 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
             && path.as_ref().is_none_or(|path| covers(&entry.path, path) || covers(path, &entry.path))
     };
     let found = rule::page(worker, &selection, &is_wanted, &after, limit).await?;
-    respond(&found)
+    respond(&LIST_ACCESS_ENTRIES, &found)
 }
 
 pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let wanted: EntryChange = body(context)?;
+    let wanted = context.input(&ALLOW_ACCESS)?;
     let mut steps = Steps::begin(context).await?;
     steps.require(Operation::Update, RULES_PATH)?;
     require_read(context)?;
@@ -94,9 +80,9 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
     // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
-    context.name_object("sys/access/allow", &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
+    context.name_object(ALLOW_ACCESS.declaration.path, &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
     let own = entries_of(worker, &entry.principal).await?;
-    let earlier: Vec<_> = own.entries.iter().filter(|other| is_named(other, &wanted)).collect();
+    let earlier: Vec<_> = own.entries.iter().filter(|other| is_at(other, wanted.level, &wanted.path)).collect();
 
     let mut with_other_end = earlier.iter().filter(|other| other.until != entry.until);
     if let Some(end) = with_other_end.find_map(|other| other.until.as_ref()) {
@@ -117,7 +103,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     if !outdated.is_empty() || !has_same_terms {
         let mut changes = vec![json!({ "name": entry.document, "language": "json", "text": rule.text()? })];
         changes.extend(outdated.iter().map(|other| json!({ "name": other.document, "remove": true })));
-        pending = draft::apply(&mut steps, &changes.into(), &reason("allow", &entry, &wanted)).await?;
+        pending = draft::apply(&mut steps, &changes.into(), &reason("allow", &entry, wanted.reason.as_deref())).await?;
     }
 
     // An entry that waits for an approval has no effect to check yet.
@@ -126,7 +112,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     {
         steps.notes.push(format!("{surprise}: see `keyward access show {}`", entry.who));
     }
-    respond(&EntryResult { entry, pending, notes: steps.notes })
+    respond(&ALLOW_ACCESS, &EntryResult { entry, pending, notes: steps.notes })
 }
 
 /// Says how other rules and policies change the effect of a new entry.
@@ -148,7 +134,7 @@ async fn unexpected_effect(
 }
 
 pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let wanted: EntryChange = body(context)?;
+    let wanted = context.input(&REMOVE_ACCESS)?;
     if wanted.until.is_some() {
         return Err(Refusal::malformed("a removal takes no `until`: allow the entry again to change its end"));
     }
@@ -161,7 +147,8 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
     let principal = principal_named(context.worker, &wanted.who).await?;
     let own = entries_of(context.worker, &principal).await?;
-    let found: Vec<_> = own.entries.iter().filter(|entry| is_named(entry, &wanted)).collect();
+    let mut found: Vec<_> = own.entries.iter().filter(|entry| is_at(entry, wanted.level, &wanted.path)).collect();
+    found.retain(|entry| wanted.document.as_ref().is_none_or(|document| *document == entry.document));
     let Some(&entry) = found.first() else {
         return Err(Refusal::malformed(format!(
             "there is no such entry, so nothing was removed: see `keyward access show {}`",
@@ -169,9 +156,10 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
         )));
     };
 
-    context.name_object("sys/access/remove", &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
+    context
+        .name_object(REMOVE_ACCESS.declaration.path, &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
     let changes = found.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
-    let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, &wanted)).await?;
+    let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, wanted.reason.as_deref())).await?;
     if pending.is_none()
         && let Ok(target) = Target::of(context.worker, &entry.path, entry.level)
         && target.is_allowed(&steps, &entry.principal).await == Some(true)
@@ -179,7 +167,7 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
         steps.notes.push(format!("another rule or policy still allows this: see `keyward access show {}`", entry.who));
     }
 
-    respond(&EntryResult { entry: entry.clone(), pending, notes: steps.notes })
+    respond(&REMOVE_ACCESS, &EntryResult { entry: entry.clone(), pending, notes: steps.notes })
 }
 
 /// Removes the entries of an entity.
@@ -215,16 +203,14 @@ async fn principal_named(worker: &Worker, who: &str) -> Result<String, Refusal> 
     }
 }
 
-fn is_named(entry: &Entry, wanted: &EntryChange) -> bool {
-    entry.level == wanted.level
-        && entry.path == target::normalise(&wanted.path)
-        && wanted.document.as_ref().is_none_or(|document| *document == entry.document)
+fn is_at(entry: &Entry, level: Level, path: &str) -> bool {
+    entry.level == level && entry.path == target::normalise(path)
 }
 
 /// The rule has only an id, so approvers get the name with the reason.
-fn reason(verb: &str, entry: &Entry, wanted: &EntryChange) -> String {
+fn reason(verb: &str, entry: &Entry, given: Option<&str>) -> String {
     let summary = format!("{verb} {} {}", entry.who, entry.level.name());
-    match &wanted.reason {
+    match given {
         Some(reason) => format!("{summary}: {reason}"),
         None => summary,
     }

@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 
 use keyward_api::connection::{self, Connection};
+use keyward_api::routes::team::GET_CONNECTION;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations::host_and_port;
 use keyward_wire::response::ApiResponse;
 
-use crate::respond;
-
 pub(crate) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = context.worker.app.address();
-    let used = context.params.string("address")?;
-    respond(&describe(context, used.as_deref().unwrap_or(&own))?)
+    let used = context.input(&GET_CONNECTION)?.address;
+    respond(&GET_CONNECTION, &describe(context, used.as_deref().unwrap_or(&own))?)
 }
 
 /// `used` is the address at which the caller has reached the server.

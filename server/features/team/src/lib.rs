@@ -15,23 +15,15 @@ mod review;
 mod sso;
 mod steps;
 
-use keyward_api::Null;
+use keyward_api::routes::team;
 use keyward_auth::approle::SECRET_ID;
 use keyward_auth::userpass::invitation;
-use keyward_core::error::Refusal;
 use keyward_core::identity::token::TokenKind;
-use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
 use keyward_core::pipeline::names::Kind;
-use keyward_core::request::input;
-use keyward_core::rows::encode;
 use keyward_model::event::EventKind;
-use keyward_policy::Operation;
-use keyward_wire::fields::Field;
-use keyward_wire::response::ApiResponse;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 pub use self::access::borrow::KIND as BORROW_KIND;
 pub use self::access::has_outdated_access;
@@ -43,71 +35,70 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.connection",
         guard: Guard::Anonymous,
-        fields: &[Field::text("address"), Field::NO_OTHERS],
         handler: Handler::Sync(|context, _| connection::read(context)),
-        ..reads("connection", "connection")
+        ..reads("connection").serving(&team::GET_CONNECTION)
     },
     Endpoint {
         name: "sys.people.list",
-        fields: members::LIST_FIELDS,
-        handler: Handler::Async(|context, _| Box::pin(members::list(context, Kind::Person))),
-        ..reads("people", "person")
+        handler: Handler::Async(|context, _| Box::pin(members::list(context, &team::LIST_PEOPLE, Kind::Person))),
+        ..reads("person").serving(&team::LIST_PEOPLE)
     },
     Endpoint {
         name: "sys.people.read",
-        handler: Handler::Async(|context, name| Box::pin(members::read(context, Kind::Person, name))),
-        ..reads("people/*", "person")
+        handler: Handler::Async(|context, name| {
+            Box::pin(members::read(context, &team::GET_PERSON, Kind::Person, name))
+        }),
+        ..reads("person").serving(&team::GET_PERSON)
     },
     Endpoint {
         name: "sys.people.add",
         credential: Some(&WRAPPED_RESPONSE),
         verb: "create",
-        fields: people::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(people::add(context))),
-        ..admits("people", "person")
+        ..admits("person").serving(&team::ADD_PERSON)
     },
     Endpoint {
         name: "sys.people.change",
-        fields: members::CHANGE_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(members::change(context, Kind::Person, name))),
-        ..admits("people/*", "person")
+        handler: Handler::Async(|context, name| {
+            Box::pin(members::change(context, &team::CHANGE_PERSON, Kind::Person, name))
+        }),
+        ..admits("person").serving(&team::CHANGE_PERSON)
     },
     Endpoint {
         name: "sys.people.invite",
         credential: Some(&WRAPPED_RESPONSE),
         verb: "invite",
-        fields: people::INVITE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(people::invite_again(context, name))),
-        ..admits("people/*/invite", "person")
+        ..admits("person").serving(&team::INVITE_PERSON)
     },
     Endpoint {
         name: "sys.people.sso",
         verb: "move",
-        fields: people::SSO_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(people::move_to_provider(context, name))),
-        ..admits("people/*/sso", "person")
+        ..admits("person").serving(&team::MOVE_PERSON_TO_SSO)
     },
     Endpoint {
         name: "sys.people.rename",
         verb: "rename",
-        fields: lifecycle::RENAME_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(lifecycle::rename(context, Kind::Person, name))),
-        ..writes("people/*/rename", "person")
+        handler: Handler::Async(|context, name| {
+            Box::pin(lifecycle::rename(context, &team::RENAME_PERSON, Kind::Person, name))
+        }),
+        ..writes("person").serving(&team::RENAME_PERSON)
     },
     Endpoint {
         name: "sys.people.remove",
-        verbs: &[Operation::Delete],
-        fields: lifecycle::REMOVE_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(lifecycle::remove(context, Kind::Person, name))),
-        ..writes("people/*", "person")
+        handler: Handler::Async(|context, name| {
+            Box::pin(lifecycle::remove(context, &team::REMOVE_PERSON, Kind::Person, name))
+        }),
+        ..writes("person").serving(&team::REMOVE_PERSON)
     },
     Endpoint {
         name: "sys.invitation.read",
         guard: Guard::Authenticated,
         never_stale: true,
         skips_token_use: Some(|_, _, token| token.kind == TokenKind::Wrapping),
-        handler: Handler::Sync(|context, _| respond(&invitation::read(context)?)),
-        ..reads("invitation", "invitation")
+        handler: Handler::Sync(|context, _| respond(&team::GET_INVITATION, &invitation::read(context)?)),
+        ..reads("invitation").serving(&team::GET_INVITATION)
     },
     Endpoint {
         name: "sys.invitation.accept",
@@ -116,139 +107,121 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         // The command that sets the password revokes the token, so a refused password does not use it up.
         skips_token_use: Some(|_, _, token| token.kind == TokenKind::Wrapping),
-        fields: &[Field::text("password"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(people::accept(context))),
-        ..writes("invitation", "invitation")
+        ..writes("invitation").serving(&team::ACCEPT_INVITATION)
     },
     Endpoint {
         name: "sys.password",
         verb: "set_password",
         guard: Guard::Authenticated,
         effect: Effect::Neutral,
-        fields: &[Field::text("current_password"), Field::text("password"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(people::change_password(context))),
-        ..writes("password", "userpass user")
+        ..writes("userpass user").serving(&team::CHANGE_PASSWORD)
     },
     Endpoint {
         name: "sys.machines.list",
-        fields: members::LIST_FIELDS,
-        handler: Handler::Async(|context, _| Box::pin(members::list(context, Kind::Machine))),
-        ..reads("machines", "machine")
+        handler: Handler::Async(|context, _| Box::pin(members::list(context, &team::LIST_MACHINES, Kind::Machine))),
+        ..reads("machine").serving(&team::LIST_MACHINES)
     },
     Endpoint {
         name: "sys.machines.read",
-        handler: Handler::Async(|context, name| Box::pin(members::read(context, Kind::Machine, name))),
-        ..reads("machines/*", "machine")
+        handler: Handler::Async(|context, name| {
+            Box::pin(members::read(context, &team::GET_MACHINE, Kind::Machine, name))
+        }),
+        ..reads("machine").serving(&team::GET_MACHINE)
     },
     Endpoint {
         name: "sys.machines.add",
         credential: Some(&SECRET_ID),
         verb: "create",
-        fields: machines::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(machines::add(context))),
-        ..admits("machines", "machine")
+        ..admits("machine").serving(&team::ADD_MACHINE)
     },
     Endpoint {
         name: "sys.machines.rename",
         verb: "rename",
-        fields: lifecycle::RENAME_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(lifecycle::rename(context, Kind::Machine, name))),
-        ..writes("machines/*/rename", "machine")
+        handler: Handler::Async(|context, name| {
+            Box::pin(lifecycle::rename(context, &team::RENAME_MACHINE, Kind::Machine, name))
+        }),
+        ..writes("machine").serving(&team::RENAME_MACHINE)
     },
     Endpoint {
         name: "sys.machines.remove",
-        verbs: &[Operation::Delete],
-        fields: lifecycle::REMOVE_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(lifecycle::remove(context, Kind::Machine, name))),
-        ..writes("machines/*", "machine")
+        handler: Handler::Async(|context, name| {
+            Box::pin(lifecycle::remove(context, &team::REMOVE_MACHINE, Kind::Machine, name))
+        }),
+        ..writes("machine").serving(&team::REMOVE_MACHINE)
     },
     Endpoint {
         name: "sys.machines.rotate",
         credential: Some(&SECRET_ID),
         verb: "rotate",
-        fields: machines::approle::ROTATION_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(machines::approle::rotate(context, name))),
-        ..admits("machines/*/rotate", "machine")
+        ..admits("machine").serving(&team::ROTATE_MACHINE)
     },
     Endpoint {
         name: "sys.machines.branch",
         verb: "set_branch",
-        fields: &[Field::text("branch"), Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(machines::ci::change_branch(context, name))),
-        ..admits("machines/*/branch", "machine")
+        ..admits("machine").serving(&team::CHANGE_MACHINE_BRANCH)
     },
     Endpoint {
         name: "sys.machines.change",
-        fields: members::CHANGE_FIELDS,
-        handler: Handler::Async(|context, name| Box::pin(members::change(context, Kind::Machine, name))),
-        ..admits("machines/*", "machine")
+        handler: Handler::Async(|context, name| {
+            Box::pin(members::change(context, &team::CHANGE_MACHINE, Kind::Machine, name))
+        }),
+        ..admits("machine").serving(&team::CHANGE_MACHINE)
     },
     Endpoint {
         name: "sys.reports.access",
-        fields: review::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(review::page(context))),
-        ..reads("reports/access", "report access")
+        ..reads("report access").serving(&team::REPORT_ACCESS)
     },
     Endpoint {
         name: "sys.access.entries",
-        fields: access::LIST_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(access::list(context))),
-        ..reads("access/entries", "access entry")
+        ..reads("access entry").serving(&team::LIST_ACCESS_ENTRIES)
     },
     Endpoint {
         name: "sys.access.renew",
         effect: Effect::Widens(Safeguard::Review),
         handler: Handler::Async(|context, _| Box::pin(access::renew(context))),
-        ..writes("access/renew", "access entry")
+        ..writes("access entry").serving(&team::RENEW_ACCESS)
     },
     Endpoint {
         name: "sys.access.allow",
         effect: Effect::Widens(Safeguard::Review),
-        fields: access::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(access::allow(context))),
-        ..writes("access/allow", "access entry")
+        ..writes("access entry").serving(&team::ALLOW_ACCESS)
     },
     Endpoint {
         name: "sys.access.borrow",
         guard: Guard::Authenticated,
         effect: Effect::Neutral,
         verb: "request",
-        fields: access::borrow::FIELDS,
         audit: AuditSpec { kind: EventKind::ApprovalRequested, ..AuditSpec::config("approval") },
         handler: Handler::Async(|context, _| Box::pin(access::borrow::request(context))),
-        ..writes("access/borrow", "approval")
+        ..writes("approval").serving(&team::BORROW_ACCESS)
     },
     Endpoint {
         name: "sys.access.remove",
         is_essential: true,
         verb: "delete",
         effect: Effect::Neutral,
-        fields: access::REMOVAL_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(access::remove(context))),
-        ..writes("access/remove", "access entry")
+        ..writes("access entry").serving(&team::REMOVE_ACCESS)
     },
 ];
 
-const NO_FIELDS: &[Field] = &[Field::NO_OTHERS];
-
-const fn reads(pattern: &'static str, object: &'static str) -> Endpoint {
-    Endpoint { pattern, fields: NO_FIELDS, audit: AuditSpec::system(object), ..Endpoint::READ }
+const fn reads(object: &'static str) -> Endpoint {
+    Endpoint { audit: AuditSpec::system(object), ..Endpoint::READ }
 }
 
-const fn writes(pattern: &'static str, object: &'static str) -> Endpoint {
-    let effect = Effect::Widens(Safeguard::Policy);
-    Endpoint { pattern, fields: NO_FIELDS, effect, audit: AuditSpec::config(object), ..Endpoint::WRITE }
+const fn writes(object: &'static str) -> Endpoint {
+    Endpoint { effect: Effect::Widens(Safeguard::Policy), audit: AuditSpec::config(object), ..Endpoint::WRITE }
 }
 
 /// Like [`writes`], for a change that can give a person or a machine a login or policies.
-const fn admits(pattern: &'static str, object: &'static str) -> Endpoint {
-    Endpoint { effect: Effect::Widens(Safeguard::Membership), ..writes(pattern, object) }
-}
-
-fn body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
-    input::message(context.params.body(), Null::OnlyInOption)
-}
-
-fn respond(data: &impl Serialize) -> Result<ApiResponse, Refusal> {
-    Ok(ApiResponse::json(encode(data)?.expose().to_vec()))
+const fn admits(object: &'static str) -> Endpoint {
+    Endpoint { effect: Effect::Widens(Safeguard::Membership), ..writes(object) }
 }

@@ -4,11 +4,13 @@ pub(crate) mod approle;
 pub(crate) mod ci;
 mod lines;
 
+use keyward_api::routes::team::ADD_MACHINE;
 use keyward_api::team::{MemberChange, MemberResult, NewMachine};
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{KIND_KEY, Kind, Party};
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::subject::auth_mount_name;
@@ -16,35 +18,13 @@ use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use self::ci::System;
 use self::lines::Lines;
-use crate::members::{self, RightsChange};
+use crate::members::{self, Holder, RightsChange};
 use crate::steps::Steps;
-use crate::{body, respond};
-
-pub(crate) const FIELDS: &[Field] = &[
-    Field::text("name"),
-    Field::texts("groups"),
-    Field::text("address"),
-    Field::text("audience"),
-    Field::text("ca"),
-    Field::text("until"),
-    Field::text("github"),
-    Field::text("gitlab"),
-    Field::text("kubernetes"),
-    Field::text("id"),
-    Field::text("branch"),
-    Field::text("issuer"),
-    Field::text("issuer_ca"),
-    Field::text("mount"),
-    Field::bool("bind"),
-    Field::bool("passes_on"),
-    Field::NO_OTHERS,
-];
 
 /// The longest address, repository, branch or service account.
 const BINDING_BYTES_MAX: usize = 512;
@@ -59,7 +39,7 @@ struct Login {
 }
 
 pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let machine: NewMachine = body(context)?;
+    let machine = context.input(&ADD_MACHINE)?;
     let mut lines = Lines::new(context, &machine.address, machine.ca.as_deref())?;
     let has_issuer = machine.github.is_some() || machine.gitlab.is_some() || machine.kubernetes.is_some();
     if has_issuer && machine.until.is_some() {
@@ -75,7 +55,7 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         lines.bind(&mut steps);
     }
     let result = create(&mut steps, &machine, &lines).await;
-    respond(&steps.finish(result).await?)
+    respond(&ADD_MACHINE, &steps.finish(result).await?)
 }
 
 /// Whether [`add`] made a machine, and not the first login with a role that was written by hand.
@@ -93,7 +73,7 @@ pub(crate) fn needs_binding(worker: &Worker, party: &Party) -> Result<bool, Refu
 
 async fn create(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines) -> Result<MemberResult, Refusal> {
     let wanted = MemberChange { join: machine.groups.clone(), ..MemberChange::default() };
-    let rights = RightsChange::prepare(steps, None, &wanted).await?;
+    let rights = RightsChange::prepare(steps, Holder::New(&machine.name), &wanted).await?;
     let login = match (&machine.github, &machine.gitlab, &machine.kubernetes) {
         (Some(repository), None, None) => ci::add(steps, machine, lines, System::GitHub, repository).await?,
         (None, Some(project), None) => ci::add(steps, machine, lines, System::GitLab, project).await?,

@@ -5,9 +5,10 @@ pub(crate) mod lifecycle;
 mod new_name;
 mod rights;
 
-use http::Method;
-use keyward_api::directory::Matches;
-use keyward_api::team::{Fallback, Member, MemberChange, MemberResult, Members};
+use keyward_api::directory::PartyQuery;
+use keyward_api::route::Route;
+use keyward_api::routes::team::SEARCH_DIRECTORY;
+use keyward_api::team::{Fallback, Member, MemberChange, MemberQuery, MemberResult, Members};
 use keyward_auth::members::doubles::{Doubles, active_person};
 use keyward_auth::mfa;
 use keyward_auth::userpass::{invitation, user};
@@ -15,6 +16,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, KIND_KEY, Kind, Login, Party};
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::pep::delegate::Delegate;
@@ -25,36 +27,23 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use self::rights::ADMIN_POLICY;
-pub(crate) use self::rights::RightsChange;
+pub(crate) use self::rights::{Holder, RightsChange};
 use crate::steps::{Steps, text};
-use crate::{body, respond};
-
-pub(crate) const LIST_FIELDS: &[Field] = &[Field::text("after"), Field::NO_OTHERS];
-pub(crate) const CHANGE_FIELDS: &[Field] = &[
-    Field::texts("join"),
-    Field::texts("leave"),
-    Field::bool("admin"),
-    Field::bool("auditor"),
-    Field::bool("passes_on"),
-    Field::NO_OTHERS,
-];
 
 pub(crate) const ALIAS_PATH: &str = "identity/entity-alias";
 
-pub(crate) async fn list(context: &Context<'_>, kind: Kind) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn list(
+    context: &Context<'_>,
+    route: &Route<MemberQuery, Members>,
+    kind: Kind,
+) -> Result<ApiResponse, Refusal> {
     // The search is a request of the caller, who therefore needs the right to it.
-    let mut target = format!("sys/directory/search?kind={}", kind.name());
-    if let Some(after) = context.params.string("after")? {
-        target.push_str("&after=");
-        target.extend(after.bytes().map(|byte| format!("%{byte:02X}")));
-    }
-    let (_, response) = Delegate::of(context)?.send(context.worker, (Method::GET, &target), &Value::Null, "").await?;
-    let found: Matches = keyward_api::parse(&response["data"])?;
+    let query = PartyQuery { kind: Some(kind), after: context.input(route)?.after, ..PartyQuery::default() };
+    let (_, found) = Delegate::of(context)?.call(context.worker, &SEARCH_DIRECTORY.with(&query), "").await?;
 
     let doubles = if kind == Kind::Person { Doubles::load(context.worker).await? } else { Doubles::default() };
     let mut members = Vec::new();
@@ -70,20 +59,30 @@ pub(crate) async fn list(context: &Context<'_>, kind: Kind) -> Result<ApiRespons
             members.push(Member { doubles, label, ..describe(context.worker, party)? });
         }
     }
-    respond(&Members { members, next: found.next })
+    respond(route, &Members { members, next: found.next })
 }
 
-pub(crate) async fn read(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn read(
+    context: &Context<'_>,
+    route: &Route<(), Member, 1>,
+    kind: Kind,
+    name: &str,
+) -> Result<ApiResponse, Refusal> {
     let party = resolve(context.worker, kind, name)?;
     let mut member = describe(context.worker, &party)?;
     if kind == Kind::Person && !member.blocked {
         member.approver_warning = keyward_auth::members::shortage_without(context.worker, party.id.as_slice()).await?;
     }
-    respond(&member)
+    respond(route, &member)
 }
 
-pub(crate) async fn change(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
-    let wanted: MemberChange = body(context)?;
+pub(crate) async fn change(
+    context: &Context<'_>,
+    route: &Route<MemberChange, MemberResult, 1>,
+    kind: Kind,
+    name: &str,
+) -> Result<ApiResponse, Refusal> {
+    let wanted = context.input(route)?;
     if wanted.join.is_empty()
         && wanted.leave.is_empty()
         && wanted.admin.or(wanted.auditor).or(wanted.passes_on).is_none()
@@ -97,7 +96,7 @@ pub(crate) async fn change(context: &Context<'_>, kind: Kind, name: &str) -> Res
 
     let mut steps = Steps::begin(context).await?;
     let party = resolve(context.worker, kind, name)?;
-    let rights = RightsChange::prepare(&mut steps, party.id, &wanted).await?;
+    let rights = RightsChange::prepare(&mut steps, Holder::Existing(party.id), &wanted).await?;
     let entity = ensure_entity(&steps, &party).await?;
     if wanted.passes_on.is_some() {
         steps.require(Operation::Update, &format!("identity/entity/id/{}", entity.to_uuid()))?;
@@ -110,7 +109,7 @@ pub(crate) async fn change(context: &Context<'_>, kind: Kind, name: &str) -> Res
     if kind == Kind::Person && rights.is_approved() {
         steps.notes.extend(confirmations(context.worker, entity)?);
     }
-    respond(&result_with_approver_check(&steps, entity).await?)
+    respond(route, &result_with_approver_check(&steps, entity).await?)
 }
 
 /// The person or machine with this name. A party of another kind does not make the name ambiguous.

@@ -2,39 +2,27 @@
 
 mod fallback;
 
-use keyward_api::team::{LOGIN_MAX_TTL_S, LOGIN_TTL_S, MemberChange, MemberResult, NewPerson};
+use keyward_api::routes::team::{ACCEPT_INVITATION, ADD_PERSON, CHANGE_PASSWORD, INVITE_PERSON, MOVE_PERSON_TO_SSO};
+use keyward_api::team::{LOGIN_MAX_TTL_S, LOGIN_TTL_S, MemberChange, MemberResult, NewPerson, SignOnChange};
 use keyward_auth::members::{Account, end_password, require_right};
 use keyward_auth::userpass::{invitation, password, user};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::pipeline::names::{Kind, Party};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
 use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use crate::members::{self, RightsChange};
+use crate::members::{self, Holder, RightsChange};
+use crate::sso;
 use crate::steps::Steps;
-use crate::{body, respond, sso};
-
-pub(crate) const FIELDS: &[Field] = &[
-    Field::text("name"),
-    Field::texts("groups"),
-    Field::bool("admin"),
-    Field::bool("auditor"),
-    Field::text("sso"),
-    Field::text("mount"),
-    Field::NO_OTHERS,
-];
-
-pub(crate) const INVITE_FIELDS: &[Field] = &[Field::bool("reset"), Field::bool("fallback"), Field::NO_OTHERS];
-pub(crate) const SSO_FIELDS: &[Field] = &[Field::text("sso"), Field::text("mount"), Field::NO_OTHERS];
 
 pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let person: NewPerson = body(context)?;
+    let person = context.input(&ADD_PERSON)?;
     // The invitation would be refused only after the account is made.
     if person.sso.is_none() {
         context.worker.check_may_set_password(context.session()?)?;
@@ -61,7 +49,7 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         admin: person.admin.then_some(true),
         auditor: person.auditor.then_some(true),
     };
-    let rights = RightsChange::prepare(&mut steps, None, &wanted).await?;
+    let rights = RightsChange::prepare(&mut steps, Holder::New(&person.name), &wanted).await?;
     let result = match &person.sso {
         Some(login) => sso::add(&mut steps, &person, login, &rights).await,
         None if is_inviter => add_as_inviter(&mut steps, &person, &rights).await,
@@ -74,20 +62,21 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     {
         added.notes.extend(members::confirmations(context.worker, entity)?);
     }
-    respond(&added)
+    respond(&ADD_PERSON, &added)
 }
 
 /// Replaces an invitation. Once a person can log in by any means, a new one hands their account to the inviter,
 /// so that needs `reset`.
 pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let wanted = context.input(&INVITE_PERSON)?;
     let mut steps = Steps::begin(context).await?;
     let party = members::resolve(context.worker, Kind::Person, name)?;
     let member = members::describe(context.worker, &party)?;
     if member.blocked {
         return Err(Refusal::malformed(format!("`{name}` is blocked, and cannot be invited")));
     }
-    if member.fallback.is_some() || context.params.flag("fallback")? {
-        return respond(&Box::pin(fallback::invite(&mut steps, &party, &member)).await?);
+    if member.fallback.is_some() || wanted.fallback {
+        return respond(&INVITE_PERSON, &Box::pin(fallback::invite(&mut steps, &party, &member, wanted.reset)).await?);
     }
 
     let has_no_login = match party.logins.as_slice() {
@@ -99,8 +88,8 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
             "`{name}` has no login any more: run `keyward people remove {name}`, and add the person again"
         )));
     }
-    if context.params.flag("reset")? {
-        return respond(&reset(&steps, &party).await?);
+    if wanted.reset {
+        return respond(&INVITE_PERSON, &reset(&steps, &party).await?);
     }
     let (Some(entity), [login], Some(_)) = (party.id, party.logins.as_slice(), member.invited_until) else {
         return Err(Refusal::malformed(format!(
@@ -117,20 +106,19 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
     {
         context.name_object(&format!("{}users/{user}", login.mount.path), "");
         let token = invitation::replace_own(context, &login.mount, user, entity).await?;
-        return respond(&MemberResult { invitation: Some(token), ..members::result(&steps, entity)? });
+        return respond(&INVITE_PERSON, &MemberResult { invitation: Some(token), ..members::result(&steps, entity)? });
     }
 
     // This needs the right to set the password.
     let password = json!({ "password": unknown_password(context) });
     steps.post(&path, &password).await?;
-    respond(&invite(&steps, &login.mount, user, entity).await?)
+    respond(&INVITE_PERSON, &invite(&steps, &login.mount, user, entity).await?)
 }
 
 /// Gives a person a login at a provider, and then ends their password. After a failure between the two, both work.
 pub(crate) async fn move_to_provider(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let address = context.params.text("sso")?;
-    let mount = context.params.string("mount")?;
+    let SignOnChange { sso: address, mount } = context.input(&MOVE_PERSON_TO_SSO)?;
     let mut steps = Steps::begin(context).await?;
     let party = members::resolve(worker, Kind::Person, name)?;
     if members::describe(worker, &party)?.blocked {
@@ -171,21 +159,26 @@ pub(crate) async fn move_to_provider(context: &Context<'_>, name: &str) -> Resul
             steps.notes.push("the password and its sessions have ended".into());
         }
     }
-    respond(&MemberResult {
-        instructions: Some(login.instructions()),
-        ..members::result_with_approver_check(&steps, entity).await?
-    })
+    respond(
+        &MOVE_PERSON_TO_SSO,
+        &MemberResult {
+            instructions: Some(login.instructions()),
+            ..members::result_with_approver_check(&steps, entity).await?
+        },
+    )
 }
 
 pub(crate) async fn accept(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let password = invitation::chosen_password(context).await?;
+    let acceptance = context.input(&ACCEPT_INVITATION)?;
+    let password = invitation::chosen_password(context, &acceptance.password).await?;
     // A new invitation that is under way must not overwrite this password.
     let _steps = Steps::begin(context).await?;
-    respond(&invitation::accept(context, &password).await?)
+    respond(&ACCEPT_INVITATION, &invitation::accept(context, &password).await?)
 }
 
 pub(crate) async fn change_password(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    password::change_own(context).await.map(|()| ApiResponse::no_content())
+    password::change_own(context, &context.input(&CHANGE_PASSWORD)?).await?;
+    respond(&CHANGE_PASSWORD, &())
 }
 
 /// Replaces a password with an invitation. The second factor stays, so the link alone does not open such an account.

@@ -4,32 +4,35 @@ mod logins;
 
 use std::collections::BTreeMap;
 
-use http::Method;
-use keyward_api::directory::Access;
+use keyward_api::directory::AccessQuery;
 use keyward_api::reports::{MemberAccess, Report, Summary};
+use keyward_api::routes::team::{LIST_MACHINES, LIST_PEOPLE, REPORT_ACCESS, SEARCH_DIRECTORY, SHOW_ACCESS};
 use keyward_api::team::SecondFactor;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Directory, Kind, Party};
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::runtime::worker::Worker;
 use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::Value;
 
 use self::logins::LastLogins;
+use crate::members;
 use crate::steps::denied;
-use crate::{members, respond};
-
-pub(crate) const FIELDS: &[Field] = &[Field::text("after"), Field::NO_OTHERS];
 
 /// The members on a page. One audit search can name them all.
 const PAGE_MEMBERS: usize = 60;
 /// The report shows what these paths show, so it needs the right to read each.
-const SOURCES: [&str; 4] = ["sys/people", "sys/machines", "sys/directory/search", "sys/directory/access"];
+const SOURCES: [&str; 4] = [
+    LIST_PEOPLE.declaration.path,
+    LIST_MACHINES.declaration.path,
+    SEARCH_DIRECTORY.declaration.path,
+    SHOW_ACCESS.declaration.path,
+];
 
 pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let after = context.input(&REPORT_ACCESS)?.after.unwrap_or_default();
     for path in SOURCES {
         if !context.rights()?.allows(Operation::Read, path) {
             return Err(denied(path));
@@ -37,9 +40,8 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     }
 
     let worker = context.worker;
-    let after = context.params.text("after")?;
     let all = Directory::load(worker).await?.search(worker, "", None).await?;
-    let mut left = all.iter().filter(|(key, party)| key.as_str() > &*after && party.kind != Kind::Group);
+    let mut left = all.iter().filter(|(key, party)| *key > after && party.kind != Kind::Group);
     let page: Vec<_> = left.by_ref().take(PAGE_MEMBERS).collect();
     let next = left.next().and(page.last()).map(|(key, _)| key.clone());
 
@@ -49,7 +51,7 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     let mut remarks = BTreeMap::<String, Vec<String>>::new();
     for (_, party) in &page {
         let member = MemberAccess { last_login: logins.of(party), ..describe(worker, party)? };
-        let access = access_of(worker, &caller, party).await?;
+        let (_, access) = caller.call(worker, &SHOW_ACCESS.with(&AccessQuery { name: party.reference() }), "").await?;
         for gap in access.gaps {
             remarks.entry(gap).or_default().push(member.name.clone());
         }
@@ -76,14 +78,7 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         notes: remarks.into_iter().map(|(text, names)| format!("{}: {text}", names.join(", "))).collect(),
         ..Summary::default()
     };
-    respond(&Report { summary, rows, next })
-}
-
-async fn access_of(worker: &Worker, caller: &Delegate, party: &Party) -> Result<Access, Refusal> {
-    let mut target = "sys/directory/access?name=".to_owned();
-    target.extend(party.reference().bytes().map(|byte| format!("%{byte:02X}")));
-    let (_, response) = caller.send(worker, (Method::GET, &target), &Value::Null, "").await?;
-    Ok(keyward_api::parse(&response["data"])?)
+    respond(&REPORT_ACCESS, &Report { summary, rows, next })
 }
 
 /// The columns that all rows of a member share.

@@ -3,6 +3,7 @@
 //! The invitation is the single-use wrapping token around that root token. Another one can be issued only while the
 //! tenant is still empty.
 
+use keyward_api::tenants::Invitation;
 use keyward_core::error::Refusal;
 use keyward_core::identity::{origins, token};
 use keyward_core::pipeline::context::Context;
@@ -15,9 +16,8 @@ use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::tenant::directory::{self, Record};
-use keyward_wire::fields::Params;
+use keyward_wire::duration;
 use keyward_wire::response::ResponseBody;
-use serde_json::Value;
 
 use crate::sys::initialise::{FIRST_MOUNTS, put_first_rows};
 
@@ -34,15 +34,15 @@ pub(super) const CREDENTIAL: Credential =
     Credential::new("tenant invitation", Ending::Block(|worker| Box::pin(unused(worker))));
 
 /// The requested lifetime of the wrapping token.
-pub(super) fn ttl_s(params: &Params<'_>) -> Result<i64, Refusal> {
-    match params.duration("wrap_ttl")?.unwrap_or(INVITATION_TTL_S) {
-        ttl_s @ 1..=INVITATION_TTL_MAX_S => Ok(ttl_s),
+pub(super) fn ttl_s(wrap_ttl: Option<&str>) -> Result<i64, Refusal> {
+    match wrap_ttl.map_or(Ok(INVITATION_TTL_S), |text| duration::parse(text).map(|nanos| nanos / 1_000_000_000)) {
+        Ok(ttl_s @ 1..=INVITATION_TTL_MAX_S) => Ok(ttl_s),
         _ => Err(Refusal::malformed(format!("`wrap_ttl` must be from 1 to {INVITATION_TTL_MAX_S} seconds"))),
     }
 }
 
-/// Creates a root token of the draft's tenant, and returns the `wrap_info` of the token that wraps it.
-pub(super) fn issue(draft: &mut Draft<'_>, context: &Context<'_>, ttl_s: i64) -> Result<Value, Refusal> {
+/// Creates a root token of the draft's tenant, and returns the token that wraps it.
+pub(super) fn issue(draft: &mut Draft<'_>, context: &Context<'_>, ttl_s: i64) -> Result<Invitation, Refusal> {
     let request = context.request;
     let lineage = context.worker.lineage(context.session()?)?;
     let text = token::generate_in(draft);
@@ -63,7 +63,8 @@ pub(super) fn issue(draft: &mut Draft<'_>, context: &Context<'_>, ttl_s: i64) ->
     let path = request.path.clone();
     let wrapped_accessor = Some(root.accessor.clone());
     let ttl_nanos = ttl_s * 1_000_000_000;
-    wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos, wrapped_accessor, origin: None }, lineage)
+    let wrapped = WrapParams { status: 200, body, path, ttl_nanos, wrapped_accessor, origin: None };
+    keyward_api::parse(&wrapping::store(draft, &wrapped, lineage)?).map_err(Refusal::internal)
 }
 
 /// Loads no tenant.

@@ -14,7 +14,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::settings::Changes;
-use super::{READ, WRITE, add, begin_deletion, counts, edit, existing, list_with, note_in_audit, stored};
+use super::{READ, WRITE, add, begin_deletion, counts, edit, existing, note_in_audit, page, stored};
 
 const PATTERN: &str = "namespaces/**";
 
@@ -57,7 +57,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     require_children(context)?;
-    list_with(context, "/", |record| Ok(describe(record)))
+    let (keys, key_info) = page(context, "/", describe)?;
+    Ok(ApiResponse::data(&json!({ "keys": keys, "key_info": key_info })))
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_api::directory::{Access, Right};
+use keyward_api::routes::team::SHOW_ACCESS;
 use keyward_cedar::{APPROVALS_MAX, Action, Attributes, Effect, Name, PrincipalKind, RuleScope, UNNAMED};
 use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::authorization::decision::assessment::Assessment;
@@ -12,6 +13,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Kind, Login, Party};
 use keyward_core::pipeline::subject;
 use keyward_core::request::access::AccessRequest;
@@ -23,7 +25,6 @@ use keyward_model::{Id, SecretUri, Timestamp};
 use keyward_policy::{Destination, Operation, overlap};
 use keyward_usage::{Callers, Query, Subjects};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 use tokio::task::yield_now;
 
 use super::places::{self, PLACES_MAX};
@@ -56,10 +57,9 @@ struct Finding {
     until: Option<Timestamp>,
 }
 
-/// `GET sys/directory/access`.
 pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let party = names::resolve(worker, &context.params.text("name")?)?;
+    let party = names::resolve(worker, &context.input(&SHOW_ACCESS)?.name)?;
     let mut survey = Survey::of(worker, &party)?;
     survey.count_reads(context, &party).await?;
 
@@ -70,7 +70,7 @@ pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     }
 
     let gaps = survey.gaps.into_iter().collect();
-    Ok(ApiResponse::data(&json!(Access { party: super::describe(worker, &party)?, rights, gaps })))
+    respond(&SHOW_ACCESS, &Access { party: super::describe(worker, &party)?, rights, gaps })
 }
 
 impl<'a> Survey<'a> {

@@ -6,19 +6,19 @@ mod entry;
 mod inbox;
 mod terms;
 
-use keyward_api::team::BorrowRequest;
+use keyward_api::routes::team::BORROW_ACCESS;
 use keyward_approvals::approver::{self, CHANGES_PATH, keeps_right};
 use keyward_approvals::kind::set_audit_id;
 use keyward_approvals::rows::{OpenLimits, Requests};
 use keyward_approvals::{Approval, Approvals, Person, QuorumLimit, Settings, State};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_notifications::{Notification, enqueue};
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 
@@ -27,16 +27,6 @@ pub use self::inbox::KIND;
 use self::terms::Terms;
 use super::target::Target;
 use crate::steps::Steps;
-use crate::{body, respond};
-
-pub(crate) const FIELDS: &[Field] = &[
-    Field::text("level"),
-    Field::text("path"),
-    Field::text("until"),
-    Field::text("purpose"),
-    Field::text("reason"),
-    Field::NO_OTHERS,
-];
 
 /// Seconds within which a request must get its approvals.
 const BORROW_WAIT_S: i64 = 86_400;
@@ -83,9 +73,10 @@ enum Stage {
 /// cannot list.
 pub(crate) async fn request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
+    let wanted = context.input(&BORROW_ACCESS)?;
     let requester = requester(context)?;
-    let mut terms = Terms::parse(&body::<BorrowRequest>(context)?, worker.app.barrier.effective_now())?;
-    context.name_object("sys/access/borrow", &format!("{} {}", terms.level.name(), terms.path));
+    let mut terms = Terms::parse(&wanted, worker.app.barrier.effective_now())?;
+    context.name_object(BORROW_ACCESS.declaration.path, &format!("{} {}", terms.level.name(), terms.path));
     terms.path = checked_path(context, &terms).await?;
 
     let mut limit = QuorumLimit::default();
@@ -122,7 +113,7 @@ pub(crate) async fn request(context: &Context<'_>) -> Result<ApiResponse, Refusa
         enqueue(draft, &notification.command(format!("keyward approvals approve {}", borrowing.id)))?;
         Ok(borrowing)
     };
-    respond(&inbox::describe(context, &context.write(decide).await?)?)
+    respond(&BORROW_ACCESS, &inbox::describe(context, &context.write(decide).await?)?)
 }
 
 /// Refuses terms that no entry can have, and corrects the path as far as the requester sees. `inbox` corrects the rest.
@@ -139,7 +130,7 @@ async fn checked_path(context: &Context<'_>, terms: &Terms) -> Result<String, Re
 /// The caller of a route that needs no policy.
 fn requester(context: &Context<'_>) -> Result<Person, Refusal> {
     // A policy that denies requests for grants was written to keep its holders from asking.
-    for path in ["sys/access/borrow", "sys/access-requests"] {
+    for path in [BORROW_ACCESS.declaration.path, "sys/access-requests"] {
         if context.rights()?.is_denied(Operation::Update, path) {
             return Err(Refusal::Denied);
         }

@@ -1,8 +1,10 @@
 //! Gives stored entries and the administrators' policy the rights that new ones have. An upgrade alone never does.
 
+use keyward_api::routes::team::RENEW_ACCESS;
 use keyward_api::team::{Entry, Level, Renewal};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::team::is_admin_policy_outdated;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
@@ -11,8 +13,8 @@ use tokio::task::coop::consume_budget;
 
 use super::rule::{self, Rule, Selection};
 use super::{RULES_PATH, draft, require_read};
+use crate::admin_policy;
 use crate::steps::Steps;
-use crate::{admin_policy, respond};
 
 pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut steps = Steps::begin(context).await?;
@@ -39,7 +41,7 @@ pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     if !changes.is_empty() {
         pending = draft::apply(&mut steps, &changes.into(), "let the `write` entries rotate").await?;
     }
-    respond(&Renewal { policy, entries, pending, notes: steps.notes })
+    respond(&RENEW_ACCESS, &Renewal { policy, entries, pending, notes: steps.notes })
 }
 
 /// Whether a renewal would change anything. It checks no right.

@@ -1,10 +1,12 @@
 //! The secret id of a machine: the first one, its replacement, and its end.
 
 use keyward_api::Hidden;
-use keyward_api::team::{MachineRotation, Member, MemberResult, NewMachine};
+use keyward_api::routes::team::ROTATE_MACHINE;
+use keyward_api::team::{Member, MemberResult, NewMachine};
 use keyward_auth::approle::lifetime::{self, Summary};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{Kind, Party};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::runtime::worker::Worker;
@@ -12,18 +14,14 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::text::quoted;
 use keyward_model::{Timestamp, duration};
 use keyward_policy::Operation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::lines::Lines;
 use super::{create_entity, needs_binding, was_added};
 use crate::access::until;
+use crate::members;
 use crate::steps::{Steps, text};
-use crate::{body, members, respond};
-
-pub(crate) const ROTATION_FIELDS: &[Field] =
-    &[Field::text("address"), Field::text("ca"), Field::text("until"), Field::text("overlap"), Field::NO_OTHERS];
 
 const DEFAULT_OVERLAP: &str = "7d";
 /// The `secret_id_ttl` that release 0.18 gave to every machine.
@@ -38,7 +36,7 @@ struct Role<'a> {
 
 pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let wanted: MachineRotation = body(context)?;
+    let wanted = context.input(&ROTATE_MACHINE)?;
     let mut lines = wanted.address.as_deref().map(|url| Lines::new(context, url, wanted.ca.as_deref())).transpose()?;
     let now = worker.app.barrier.effective_now();
     let until = wanted.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
@@ -84,14 +82,17 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     }
 
     let mount = quoted(auth_mount_name(role.mount));
-    respond(&MemberResult {
-        member: members::describe(worker, &party)?,
-        instructions: lines.map(|lines| lines.approle(&mount, role.name, &quoted(&role_id))),
-        role_id: Some(role_id),
-        secret_id: Some(secret_id),
-        notes: steps.notes.clone(),
-        ..MemberResult::default()
-    })
+    respond(
+        &ROTATE_MACHINE,
+        &MemberResult {
+            member: members::describe(worker, &party)?,
+            instructions: lines.map(|lines| lines.approle(&mount, role.name, &quoted(&role_id))),
+            role_id: Some(role_id),
+            secret_id: Some(secret_id),
+            notes: steps.notes.clone(),
+            ..MemberResult::default()
+        },
+    )
 }
 
 /// Adds the state of the party's secret ids to its description.

@@ -1,8 +1,10 @@
 //! The login of a job of GitHub Actions or GitLab CI.
 
-use keyward_api::team::{BranchChange, NewMachine};
+use keyward_api::routes::team::CHANGE_MACHINE_BRANCH;
+use keyward_api::team::NewMachine;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_wire::response::ApiResponse;
@@ -10,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::lines::Lines;
 use super::{Login, check_word, create_entity, was_added};
+use crate::members;
 use crate::steps::{Steps, items};
-use crate::{body, members, respond};
 
 /// Only those who may write to the repository cause these. `pull_request_target`, `workflow_run` and `issue_comment`
 /// also have the default branch as their `ref`, but a stranger's pull request starts them.
@@ -93,7 +95,7 @@ pub(super) async fn add(
 }
 
 pub(crate) async fn change_branch(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let wanted: BranchChange = body(context)?;
+    let wanted = context.input(&CHANGE_MACHINE_BRANCH)?;
     let branch = branch_name(&wanted.branch)?;
     let mut steps = Steps::begin(context).await?;
     let party = members::resolve(context.worker, Kind::Machine, name)?;
@@ -129,7 +131,7 @@ pub(crate) async fn change_branch(context: &Context<'_>, name: &str) -> Result<A
         json!({ "role_type": "jwt", "bound_claims_type": role["data"]["bound_claims_type"], "bound_claims": claims });
     steps.post(&path, &change).await?;
     steps.notes.push(format!("its jobs now log in only {}", system.describe(&claims, branch)));
-    respond(&members::result(&steps, party.id.ok_or_else(no_job)?)?)
+    respond(&CHANGE_MACHINE_BRANCH, &members::result(&steps, party.id.ok_or_else(no_job)?)?)
 }
 
 impl System {

@@ -1,36 +1,40 @@
 //! Renames and removes people and machines.
 
+use keyward_api::route::Route;
+use keyward_api::team::{MemberRemoval, MemberResult, NameChange};
 use keyward_auth::members::{self as stored, Account};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::walk;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Kind};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::text::quoted;
 use keyward_model::{Id, Timestamp};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use super::rights::{find_entity, require_entity_right};
 use super::{
     administrators, check_free_login, describe, ensure_entity, new_name, resolve, result, result_with_approver_check,
 };
+use crate::access;
 use crate::steps::Steps;
-use crate::{access, respond};
 
-pub(crate) const RENAME_FIELDS: &[Field] = &[Field::text("name"), Field::NO_OTHERS];
-pub(crate) const REMOVE_FIELDS: &[Field] = &[Field::bool("force"), Field::NO_OTHERS];
-
-pub(crate) async fn rename(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn rename(
+    context: &Context<'_>,
+    route: &Route<NameChange, MemberResult, 1>,
+    kind: Kind,
+    name: &str,
+) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let new = context.params.text("name")?;
+    let new = context.input(route)?.name;
     let mut steps = Steps::begin(context).await?;
     let party = resolve(worker, kind, name)?;
     let member = describe(worker, &party)?;
     let old = &party.name;
 
-    if *old == *new {
+    if *old == new {
         return Err(Refusal::malformed(format!("`{old}` has this name already")));
     }
     // A block may know only the name of a login.
@@ -41,7 +45,7 @@ pub(crate) async fn rename(context: &Context<'_>, kind: Kind, name: &str) -> Res
         return Err(Refusal::malformed("rules read the environment from this name, so it cannot change"));
     }
     new_name::check(worker, &new, Some(&party))?;
-    for user in Account::users(&party).iter().filter(|user| user.name != *new) {
+    for user in Account::users(&party).iter().filter(|user| user.name != new) {
         check_free_login(worker, &new, &user.mount, &new)?;
     }
 
@@ -58,11 +62,17 @@ pub(crate) async fn rename(context: &Context<'_>, kind: Kind, name: &str) -> Res
     if let Some(policy) = new_name::policy_by_name(worker)? {
         steps.notes.push(format!("the policy `{policy}` builds paths from names: move what is stored under `{old}`"));
     }
-    respond(&result(&steps, entity.id)?)
+    respond(route, &result(&steps, entity.id)?)
 }
 
-pub(crate) async fn remove(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
+pub(crate) async fn remove(
+    context: &Context<'_>,
+    route: &Route<MemberRemoval, MemberResult, 1>,
+    kind: Kind,
+    name: &str,
+) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
+    let removal = context.input(route)?;
     let mut steps = Steps::begin(context).await?;
     let party = resolve(worker, kind, name)?;
     let member = describe(worker, &party)?;
@@ -73,7 +83,7 @@ pub(crate) async fn remove(context: &Context<'_>, kind: Kind, name: &str) -> Res
         return Err(Refusal::malformed("you cannot remove yourself: ask another administrator"));
     }
 
-    if !context.params.flag("force")? {
+    if !removal.force {
         require_no_lasting_token(worker, entity.id, &party.name).await?;
     }
 
@@ -98,7 +108,7 @@ pub(crate) async fn remove(context: &Context<'_>, kind: Kind, name: &str) -> Res
     }
     let mut removed = result_with_approver_check(&steps, entity.id).await?;
     removed.member.name = member.name;
-    respond(&removed)
+    respond(route, &removed)
 }
 
 /// Refuses if an orphan token that the member made would go on working, unless an incident has decided about it.

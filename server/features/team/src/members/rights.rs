@@ -25,6 +25,24 @@ const CHANGED_GROUPS_MAX: usize = 32;
 const LOGIN_PARAMETERS: &[&str] =
     &["sso", "mount", "github", "gitlab", "kubernetes", "id", "branch", "issuer", "issuer_ca", "until"];
 
+/// The member whose rights change.
+#[derive(Clone, Copy)]
+pub(crate) enum Holder<'a> {
+    /// A member that is added under this name.
+    New(&'a str),
+    /// A member with its entity, unless it has never logged in.
+    Existing(Option<Id>),
+}
+
+impl Holder<'_> {
+    fn entity(self) -> Option<Id> {
+        match self {
+            Self::New(_) => None,
+            Self::Existing(entity) => entity,
+        }
+    }
+}
+
 /// A change that has been checked.
 pub(crate) struct RightsChange {
     /// The names of groups, each with whether the member joins it.
@@ -42,9 +60,10 @@ impl RightsChange {
     /// wait for an approval.
     pub(crate) async fn prepare(
         steps: &mut Steps<'_>,
-        entity: Option<Id>,
+        holder: Holder<'_>,
         wanted: &MemberChange,
     ) -> Result<Self, Refusal> {
+        let entity = holder.entity();
         let worker = steps.context.worker;
         if wanted.join.len() + wanted.leave.len() > CHANGED_GROUPS_MAX {
             return Err(Refusal::malformed(format!("a request can name at most {CHANGED_GROUPS_MAX} groups")));
@@ -93,7 +112,7 @@ impl RightsChange {
         }
 
         let mut change = Self { groups, admin: wanted.admin, auditor: wanted.auditor, approved: None };
-        change.approved = change.gains(steps, entity)?.check(steps.context).await?;
+        change.approved = change.gains(steps, holder)?.check(steps.context).await?;
         // The approver has also seen the login of a new member, which the next steps create.
         steps.set_approved(change.approved.is_some());
         if change.approved.is_none() {
@@ -103,17 +122,18 @@ impl RightsChange {
     }
 
     /// The gains of all steps together, so that one approval covers them before anything is created.
-    fn gains(&self, steps: &Steps<'_>, entity: Option<Id>) -> Result<Gains, Refusal> {
+    fn gains(&self, steps: &Steps<'_>, holder: Holder<'_>) -> Result<Gains, Refusal> {
+        let entity = holder.entity();
         let context = steps.context;
         let worker = context.worker;
         let mut gains = Gains::default();
-        let who = match (entity, context.params.string("name")?) {
-            (Some(id), _) => gains.name(&mut Applied::of(worker)?, id)?,
-            (None, Some(name)) => {
+        let who = match holder {
+            Holder::Existing(Some(id)) => gains.name(&mut Applied::of(worker)?, id)?,
+            Holder::New(name) => {
                 let kind = context.permit.route().endpoint.audit.object.unwrap_or_default();
                 format!("the new {kind} `{name}`")
             }
-            (None, None) => format!("`{}`", context.request.path.trim_start_matches("sys/")),
+            Holder::Existing(None) => format!("`{}`", context.request.path.trim_start_matches("sys/")),
         };
         gains.show_parameters(context, LOGIN_PARAMETERS)?;
         if let Some(id) = entity {

@@ -13,12 +13,17 @@ use super::own_password_policy;
 use crate::members;
 use crate::steps::Steps;
 
-pub(super) async fn invite(steps: &mut Steps<'_>, party: &Party, member: &Member) -> Result<MemberResult, Refusal> {
+pub(super) async fn invite(
+    steps: &mut Steps<'_>,
+    party: &Party,
+    member: &Member,
+    resets: bool,
+) -> Result<MemberResult, Refusal> {
     let context = steps.context;
     let has_password =
         member.fallback != Some(Fallback::NotChosen) && member.login_types.iter().any(|it| it == "userpass");
     let settings = if member.fallback.is_none() { Some(settings(steps, party)?) } else { None };
-    if has_password && !context.params.flag("reset")? {
+    if has_password && !resets {
         return Err(Refusal::malformed(format!("`{}` already has a password: add `-reset` to replace it", party.name)));
     }
 
