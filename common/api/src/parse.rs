@@ -36,8 +36,6 @@ pub struct Coercion {
     pub integer: fn(&str) -> Option<i64>,
     /// For a string.
     pub text: fn(&str) -> Option<String>,
-    /// For a [`Hidden`](crate::Hidden), which keeps all its bytes.
-    pub verbatim: fn(&str) -> Option<String>,
     /// For a list of strings.
     pub texts: fn(&str) -> Option<Vec<String>>,
     /// For a map of strings.
@@ -49,10 +47,15 @@ pub struct Coercion {
 /// # Errors
 /// A required field is missing, or a field has the wrong type.
 pub fn parse<T: DeserializeOwned>(body: &Value) -> Result<T, ParseError> {
-    parse_text(Secret::new(body.to_string()).expose(), Null::Absent)
+    parse_response(Secret::new(body.to_string()).expose())
 }
 
-/// Reads a message from well-formed JSON.
+#[inline(never)]
+fn parse_response<T: DeserializeOwned>(text: &str) -> Result<T, ParseError> {
+    T::deserialize(Reader { is_verbatim: true, ..Reader::new(text, Null::Absent) })
+}
+
+/// Reads a request from well-formed JSON. A `String` loses its byte-order mark; `Hidden`, maps and raw JSON keep it.
 ///
 /// # Errors
 /// As [`parse`], or the type refuses unknown fields and there is one.
@@ -70,13 +73,13 @@ pub fn parse_coerced<T: DeserializeOwned>(
     null: Null,
     coercion: Option<&'static Coercion>,
 ) -> Result<T, ParseError> {
-    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: coercion, tag: None })
+    T::deserialize(Reader { coercion_of_members: coercion, ..Reader::new(text, null) })
 }
 
 /// Reads the variant of a union that the member `tag` has named. Serde's own tags would buffer it, and lose the places
 /// of errors and the text of numbers.
 pub(crate) fn parse_variant<T: DeserializeOwned>(text: &str, null: Null, tag: &'static str) -> Result<T, ParseError> {
-    T::deserialize(Reader { text: text.trim(), null, coercion: None, coercion_of_members: None, tag: Some(tag) })
+    T::deserialize(Reader { tag: Some(tag), ..Reader::new(text, null) })
 }
 
 /// Reads one of two responses that their required fields tell apart. Serde's untagged enums would lose the text of numbers.
@@ -86,8 +89,8 @@ pub(crate) fn one_of<'de, D: Deserializer<'de>, A: DeserializeOwned, B: Deserial
     second: fn(B) -> T,
 ) -> Result<T, D::Error> {
     let text = Secret::new(String::from(Box::<str>::from(Box::<RawValue>::deserialize(deserializer)?)));
-    let read = parse_text(text.expose(), Null::Absent).map(first);
-    read.or_else(|_| parse_text(text.expose(), Null::Absent).map(second)).map_err(D::Error::custom)
+    let read = parse_response(text.expose()).map(first);
+    read.or_else(|_| parse_response(text.expose()).map(second)).map_err(D::Error::custom)
 }
 
 /// Reads a response from its JSON body; `None` if that is not a `T`.
@@ -157,6 +160,28 @@ mod tests {
         let config = &table.get("kv/").unwrap().config;
         assert_eq!((config.default_lease_ttl, config.max_lease_ttl), (0, 60));
         assert_eq!(parse::<TokenInfo>(&json!({ "ttl": -1 })).unwrap().ttl, None);
+    }
+
+    #[test]
+    fn text_of_a_request_loses_its_byte_order_mark_and_a_value_keeps_it() {
+        #[derive(serde::Deserialize, serde::Serialize)]
+        struct Message {
+            text: String,
+            texts: Vec<Option<String>>,
+            keys: Vec<String>,
+            password: crate::Hidden,
+            data: SecretData,
+            labels: std::collections::BTreeMap<String, String>,
+        }
+
+        let marked = "\u{feff}a\u{feff}";
+        let with_text = |text: &str| {
+            let map = json!({ marked: marked });
+            json!({ "text": text, "texts": [text], "keys": [marked], "password": marked, "data": map, "labels": map })
+        };
+        let sent = with_text(marked);
+        assert_eq!(json!(parse_text::<Message>(&sent.to_string(), Null::Invalid).unwrap()), with_text("a\u{feff}"));
+        assert_eq!(json!(parse::<Message>(&sent).unwrap()), sent, "a response keeps every byte");
     }
 
     #[test]

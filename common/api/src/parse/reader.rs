@@ -3,12 +3,17 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use keyward_model::text::without_mark;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer, StringDeserializer};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{Coercion, Null, ParseError};
+
+/// The members of a request that keep a byte-order mark although they are strings. They are signed or sent on, or name
+/// a stored thing: without its mark, the name of a variable would be that of another.
+const VERBATIM_MEMBERS: [&str; 7] = ["after", "key", "keys", "message", "name", "path", "value"];
 
 /// One JSON value.
 #[derive(Clone, Copy)]
@@ -17,23 +22,24 @@ pub(super) struct Reader<'de> {
     pub(super) null: Null,
     pub(super) coercion: Option<&'static Coercion>,
     pub(super) coercion_of_members: Option<&'static Coercion>,
+    /// Whether a `String` keeps its byte-order mark.
+    pub(super) is_verbatim: bool,
     /// The member that has chosen the type, and is no field of it.
     pub(super) tag: Option<&'static str>,
 }
 
 impl<'de> Reader<'de> {
+    /// The reader of a request without coercion.
+    pub(super) fn new(text: &'de str, null: Null) -> Self {
+        Self { text: text.trim(), null, coercion: None, coercion_of_members: None, is_verbatim: false, tag: None }
+    }
+
     fn read<T: Deserialize<'de>>(self, what: &'static str) -> Result<T, ParseError> {
         serde_json::from_str(self.text).map_err(|_| ParseError::expected(what))
     }
 
     fn inner(self, value: &'de RawValue) -> Self {
-        Self {
-            text: value.get(),
-            null: self.null,
-            coercion: self.coercion_of_members,
-            coercion_of_members: None,
-            tag: None,
-        }
+        Self { text: value.get(), coercion: self.coercion_of_members, coercion_of_members: None, tag: None, ..self }
     }
 
     fn boolean(self) -> Result<bool, ParseError> {
@@ -66,10 +72,14 @@ impl<'de> Reader<'de> {
         (coercion.text)(self.text).ok_or_else(|| ParseError::expected(WHAT))
     }
 
-    fn verbatim(self) -> Result<String, ParseError> {
-        const WHAT: &str = "a string";
-        let Some(coercion) = self.coercion else { return self.read(WHAT) };
-        (coercion.verbatim)(self.text).ok_or_else(|| ParseError::expected(WHAT))
+    /// A string without the byte-order mark of the file that it came from.
+    fn unmarked(self) -> Result<String, ParseError> {
+        let mut text = self.string()?;
+        if !self.is_verbatim {
+            let length = text.len() - without_mark(&text).len();
+            text.replace_range(..length, "");
+        }
+        Ok(text)
     }
 
     /// The items of a coerced list; `None` for a list of anything but strings, which is read as it is.
@@ -105,7 +115,9 @@ impl<'de> Reader<'de> {
                 continue;
             }
             let field = fields.iter().copied().find(|field| *field == name);
-            let member = Member { name, field, value: self.inner(value) };
+            // The entries of a map are data.
+            let is_verbatim = self.is_verbatim || field.is_none_or(|field| VERBATIM_MEMBERS.contains(&field));
+            let member = Member { name, field, value: Self { is_verbatim, ..self.inner(value) } };
             if field.is_none() {
                 members.push_back(member);
             } else if !member.value.is_absent() {
@@ -133,8 +145,8 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     scalars!(visit_u64, unsigned, deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
     scalars!(visit_i64, signed, deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
     scalars!(visit_f64, number, deserialize_f32 deserialize_f64);
-    scalars!(visit_string, string, deserialize_string);
-    scalars!(visit_string, verbatim, deserialize_str);
+    scalars!(visit_string, unmarked, deserialize_string);
+    scalars!(visit_string, string, deserialize_str);
     serde::forward_to_deserialize_any!(char bytes byte_buf unit unit_struct tuple tuple_struct identifier);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {

@@ -13,8 +13,7 @@ use crate::json::Raw;
 pub const COERCION: Coercion = Coercion {
     boolean: |json| coerce::bool(input(json)).ok(),
     integer: |json| coerce::int(input(json)).ok(),
-    text: |json| coerce::string(input(json)).ok().map(|text| coerce::unmarked(text).into_owned()),
-    verbatim: |json| coerce::string(input(json)).ok().map(Cow::into_owned),
+    text: |json| coerce::string(input(json)).ok().map(Cow::into_owned),
     texts: |json| coerce::strings(input(json), coerce::ITEMS_MAX).ok(),
     pairs: |json| coerce::pairs(input(json)).ok(),
 };

@@ -207,7 +207,6 @@ pub(crate) static QUERY_COERCION: Coercion = Coercion {
     integer: |json| Raw::trusted(json).string()?.parse().ok(),
     text: |json| Raw::trusted(json).string().map(Cow::into_owned),
     texts: |json| Some(Raw::trusted(json).string()?.split(',').map(str::to_owned).collect()),
-    verbatim: |json| Raw::trusted(json).string().map(Cow::into_owned),
     pairs: |_| None,
 };
 

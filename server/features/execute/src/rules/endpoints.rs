@@ -186,5 +186,8 @@ pub(super) fn parse_body<In: DeserializeOwned, Out>(
         return Err(Refusal::TooLarge);
     }
     let text = context.params.body().map_or("{}", |body| body.raw().text());
-    serde_json::from_str(text).map_err(|error| Refusal::malformed(keyward_egress::rule::describe_error(&error)))
+    keyward_api::parse_text(text, keyward_api::Null::OnlyInOption).map_err(|error| {
+        let described = serde_json::from_str::<In>(text).err().map(|it| keyward_egress::rule::describe_error(&it));
+        Refusal::malformed(described.unwrap_or_else(|| error.to_string()))
+    })
 }
