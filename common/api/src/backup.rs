@@ -165,13 +165,13 @@ pub struct Failure {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Rehearsal {
+    /// Whether it succeeded.
+    pub ok: bool,
     /// The time of its report.
     #[cfg_attr(test, schema(format = DateTime))]
     pub time: String,
     /// Seconds since then.
     pub age_s: u64,
-    /// Whether it succeeded.
-    pub ok: bool,
     /// The path or URL of the backup.
     pub location: String,
     /// Whether the root key was rotated since.

@@ -121,6 +121,22 @@ impl Member {
     }
 }
 
+/// The `data` of `PUT sys/seal` with `list_others`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OtherMembers {
+    /// The members that this request has not sealed.
+    pub members: Vec<OtherMember>,
+}
+
+/// One of the [`OtherMembers`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OtherMember {
+    /// The name of the node.
+    pub name: String,
+    /// The address for clients, unless it shares that with another member.
+    pub api_address: Option<String>,
+}
+
 /// The data formats of a cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ClusterFormats))]

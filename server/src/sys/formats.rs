@@ -1,9 +1,12 @@
 //! `sys/cluster/formats`: finishes an upgrade. It puts the newest format in use, and makes all rules cover the mounts
 //! that predate them.
 
+use keyward_api::cluster::UpgradePlan;
 use keyward_api::engines::UncoveredMount;
+use keyward_api::routes::cluster::{PLAN_FORMAT_UPGRADE, UPGRADE_FORMAT};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, SYS_READ};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{self, Mount, MountTable};
@@ -11,9 +14,7 @@ use keyward_node::build;
 use keyward_peers::rows;
 use keyward_state::tenant::{Tenant, directory};
 use keyward_state::{Draft, format};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 /// Most losses of access that a refusal names.
 const LOSSES_SHOWN_MAX: usize = 20;
@@ -22,18 +23,15 @@ const LOSSES_SHOWN_MAX: usize = 20;
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.formats.read",
-        pattern: "cluster/formats",
         handler: Handler::Async(|context, _| Box::pin(read(context))),
-        ..SYS_READ
+        ..SYS_READ.serving(&PLAN_FORMAT_UPGRADE)
     },
     Endpoint {
         name: "sys.cluster.formats",
-        pattern: "cluster/formats",
-        fields: &[Field::bool("force")],
         effect: Effect::Neutral,
         audit: AuditSpec::config("format"),
         handler: Handler::Async(|context, _| Box::pin(upgrade(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&UPGRADE_FORMAT)
     },
 ];
 
@@ -53,13 +51,14 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             listed.push(UncoveredMount { tenant: tenant.clone(), path });
         }
     }
-    Ok(ApiResponse::data(&json!({ "uncovered_mounts": listed })))
+    respond(&PLAN_FORMAT_UPGRADE, &UpgradePlan { uncovered_mounts: listed })
 }
 
 async fn upgrade(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let request = context.input(&UPGRADE_FORMAT)?;
     context.write_step(check_members).await?;
     let old = old_mounts(context.worker).await?;
-    if !context.params.flag("force")? {
+    if !request.force {
         check_access(context.worker, &old).await?;
     }
 

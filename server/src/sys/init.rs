@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use keyward_api::cluster::{OtherMember, OtherMembers};
 use keyward_api::error::Code;
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::{self, KeyServices};
@@ -395,9 +396,9 @@ fn other_members(worker: &Worker) -> Option<ApiResponse> {
         // A shared address belongs to a load balancer, so any member might respond there.
         let address = node.reachable_api_address();
         let is_own = nodes.iter().filter(|(_, other)| other.reachable_api_address() == address).count() == 1;
-        json!({ "name": node.name, "api_address": is_own.then_some(address) })
+        OtherMember { name: node.name.clone(), api_address: is_own.then_some(address) }
     });
-    Some(ApiResponse::data(&json!({ "members": others.collect::<Vec<_>>() })))
+    Some(ApiResponse::data(&json!(OtherMembers { members: others.collect() })))
 }
 
 /// Persists the manual-seal marker and returns whether that succeeded. The seal or unseal takes effect either way.

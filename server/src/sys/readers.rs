@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use keyward_api::readers::{SecretReaders, VersionReader};
+use keyward_api::routes::backups::GET_ERASURE;
 use keyward_backup::destructions::erasure;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
@@ -40,13 +41,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.erasure",
-        pattern: "erasure/**",
         scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
         runs_on: RunsOn::PreferLeader,
         never_stale: true,
         audit: AUDIT,
         handler: Handler::Call(|worker, request, _, audit| parse(worker, request, Report::Erasure, audit)),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&GET_ERASURE)
     },
 ];
 const AUDIT: AuditSpec = AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2");

@@ -1,6 +1,7 @@
 //! Node status: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status` and other read-only operator endpoints.
 
 use keyward_api::health::Condition;
+use keyward_api::status::{NodeFormats, SealStatus};
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::health::{NodeHealth, names};
 use keyward_cluster::key_services::{self, KeyServices};
@@ -165,15 +166,16 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         body["cluster_id"] = json!(installation.cluster.to_uuid());
     }
 
-    add_conditions(&mut body, &health);
+    let conditions = shown_conditions(&health, sealed);
+    if !conditions.is_empty() {
+        body["keyward_conditions"] = json!(conditions);
+    }
     Ok(ApiResponse::bare(status, &body))
 }
 
 /// Names the conditions of an unsealed node. They need no token, because some of them make every other request fail.
-fn add_conditions(body: &mut Value, health: &NodeHealth) {
-    if body["sealed"] == false && !health.conditions.is_empty() {
-        body["keyward_conditions"] = json!(names(&health.conditions));
-    }
+fn shown_conditions(health: &NodeHealth, sealed: bool) -> Vec<String> {
+    if sealed { Vec::new() } else { names(&health.conditions).into_iter().map(str::to_owned).collect() }
 }
 
 /// Returns the body of `sys/seal-status`, which is also the response of `sys/unseal`.
@@ -197,68 +199,59 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     // Also true for a key file or key service without recovery shares, even before init: tools use it to choose between
     // requesting recovery shares and unseal shares.
     let recovers = shape.is_some_and(|record| record.recovery) || SealName::parse(kind).is_ok_and(is_automatic);
-    let mut status = json!({
-        "type": kind,
-        "initialized": installation.is_some(),
-        "sealed": sealed,
-        "t": shape.map_or(0, |record| record.threshold),
-        "n": shape.map_or(0, |record| record.shares),
-        "progress": progress,
-        "nonce": nonce,
-        "version": build::API_VERSION,
-        "build_date": build::DATE,
-        "commit_date": build::DATE,
-        "migration": false,
-        "recovery_seal": recovers,
-        "storage_type": "raft",
-        // The format in use is stored in an encrypted row, so it is unknown while sealed.
-        "keyward_formats": { "known": build::FORMAT, "in_use": worker.tables().ok().map(|tables| tables.format) },
-        "keyward_version": build::VERSION,
-    });
-    add_conditions(&mut status, &NodeHealth::of(worker));
-    status["keyward_seals"] = json!(seals.names());
-
-    if let Some(since) = worker.app.barrier.sealed_since() {
-        status["keyward_sealed_since"] = json!(since.rfc3339());
-    }
-    if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
-        status["keyward_waiting"] = json!(report);
-    }
+    let mut status = SealStatus {
+        kind: Some(kind.to_owned()),
+        initialized: Some(installation.is_some()),
+        sealed: Some(sealed),
+        threshold: Some(shape.map_or(0, |record| record.threshold.into())),
+        shares: Some(shape.map_or(0, |record| record.shares.into())),
+        progress: Some(progress as u64),
+        nonce: Some(nonce),
+        version: Some(build::API_VERSION.to_owned()),
+        build_date: Some(build::DATE.to_owned()),
+        commit_date: Some(build::DATE.to_owned()),
+        migration: Some(false),
+        recovery_seal: Some(recovers),
+        recovery_seal_type: recovers.then(|| "shamir".to_owned()),
+        storage_type: Some("raft".to_owned()),
+        keyward_formats: NodeFormats {
+            known: Some(build::FORMAT.into()),
+            // The format in use is stored in an encrypted row, so it is unknown while sealed.
+            in_use: worker.tables().ok().map(|tables| tables.format.into()),
+        },
+        keyward_version: Some(build::VERSION.to_owned()),
+        keyward_conditions: shown_conditions(&NodeHealth::of(worker), sealed),
+        keyward_seals: seals.names().into_iter().map(|name| name.as_str().to_owned()).collect(),
+        keyward_sealed_since: worker.app.barrier.sealed_since().map(Timestamp::rfc3339),
+        keyward_waiting: worker.app.cluster.discovery().and_then(Discovery::report),
+        keyward_region: worker.app.region().map(str::to_owned),
+        keyward_own_seal: worker.app.cluster.own_seal.last().map(|last| last.record.name().as_str().to_owned()),
+        ..SealStatus::default()
+    };
 
     if installation.is_none() {
         keyward_cluster::seal_join::describe(&worker.app, &mut status);
         if let Some(reason) = super::init_obstacle::waiting(&worker.app) {
-            status["keyward_waiting"] = json!(reason);
+            status.keyward_waiting = Some(reason);
         }
-        let is_joining = worker.app.cluster.trust().is_some() || status["initialized"] == true;
-        if !is_joining && keyward_backup::init_guard::has_backups(&worker.app) {
-            status["keyward_has_backups"] = json!(true);
-        }
+        let is_joining = worker.app.cluster.trust().is_some() || status.initialized == Some(true);
+        status.keyward_has_backups = !is_joining && keyward_backup::init_guard::has_backups(&worker.app);
     }
 
-    if let Some(region) = worker.app.region() {
-        status["keyward_region"] = json!(region);
-    }
-    if let Some(last) = worker.app.cluster.own_seal.last() {
-        status["keyward_own_seal"] = json!(last.record.name());
-    }
     if let Some(advice) = catch_up::advice(worker)?.or_else(|| replicas::seal::advice(&worker.app).map(str::to_owned)) {
-        status["keyward_waiting"] = json!(advice);
+        status.keyward_waiting = Some(advice);
     }
     if sealed && let Some(reason) = worker.app.state::<KeyServices>().waiting(&key_services::records(worker)?) {
-        status["keyward_waiting"] = json!(reason);
-    }
-    if recovers {
-        status["recovery_seal_type"] = json!("shamir");
+        status.keyward_waiting = Some(reason);
     }
 
     if let Some(backup) = pause::paused_as_of(worker)? {
-        status["paused"] = json!(true);
-        status["restored_as_of"] = json!(Timestamp(0).plus_seconds(backup.seconds()).rfc3339());
+        status.paused = Some(true);
+        status.restored_as_of = Some(Timestamp(0).plus_seconds(backup.seconds()).rfc3339());
     } else if pause::is_paused(worker)? {
-        status["paused"] = json!(true);
-    } else if pause::Restored::load(worker.reader())?.is_some() {
-        status["resumed"] = json!(true);
+        status.paused = Some(true);
+    } else {
+        status.resumed = pause::Restored::load(worker.reader())?.is_some();
     }
 
     if worker.app.config.seal.peer_unseal {
@@ -268,19 +261,16 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
             true if peer_client::is_requesting(worker) => "asking",
             true => "idle",
         };
-        status["keyward_peer_unseal"] = json!(peer_unseal);
+        status.keyward_peer_unseal = Some(peer_unseal.to_owned());
     }
 
     if let (Some(installation), false) = (installation, sealed) {
-        status["cluster_name"] = json!(worker.app.config.cluster.name);
-        status["cluster_id"] = json!(installation.cluster.to_uuid());
-        let predecessors = Predecessor::ids(worker.reader());
-        if !predecessors.is_empty() {
-            status["keyward_predecessors"] = predecessors.iter().map(|id| id.to_uuid()).collect();
-        }
+        status.cluster_name = Some(worker.app.config.cluster.name.clone());
+        status.cluster_id = Some(installation.cluster.to_uuid());
+        status.keyward_predecessors = Predecessor::ids(worker.reader()).iter().map(|id| id.to_uuid()).collect();
     }
 
-    Ok(status)
+    Ok(json!(status))
 }
 
 /// Returns the leader's API and cluster addresses, which are empty if there is no leader.

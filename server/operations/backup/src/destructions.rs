@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_api::routes::backups::DOWNLOAD_DESTRUCTIONS;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
@@ -31,8 +32,6 @@ use keyward_model::Timestamp;
 use keyward_node::config::Location;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use tokio::sync::{Semaphore, oneshot};
-
-pub use keyward_secrets::store::destroyed::Scope;
 
 use self::list::List;
 use crate::destination::Destination;
@@ -45,11 +44,10 @@ const CONCURRENT_READS: usize = 2;
 /// The endpoint.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.backups.destructions",
-    pattern: "backups/destructions",
     never_stale: true,
     audit: AuditSpec::system("list of destructions"),
     handler: Handler::Async(|context, _| Box::pin(download(context))),
-    ..Endpoint::READ
+    ..Endpoint::READ.serving(&DOWNLOAD_DESTRUCTIONS)
 }];
 
 async fn download(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

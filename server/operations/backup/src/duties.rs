@@ -8,17 +8,18 @@ pub(crate) mod watch;
 
 use std::collections::BTreeSet;
 
+use keyward_api::cluster as api;
+use keyward_api::routes::cluster::END_CLUSTER_DUTIES;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler};
 use keyward_core::rows::{Records, decode};
 use keyward_model::Table;
-use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_state::error::storage;
 use keyward_storage::Reader;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 pub use self::ability::ASK;
 pub(crate) use self::ability::is_for_another_voter;
@@ -33,13 +34,10 @@ type Duties = BTreeSet<String>;
 /// The endpoint that ends the duties for which no voter is configured any more.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.cluster.duties",
-    pattern: "cluster/duties",
     effect: Effect::Neutral,
-    verbs: &[Operation::Delete],
-    fields: &[],
     audit: AuditSpec::config("duties"),
     handler: Handler::Async(|context, _| Box::pin(end(context))),
-    ..Endpoint::WRITE
+    ..Endpoint::WRITE.serving(&END_CLUSTER_DUTIES)
 }];
 
 async fn end(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -61,7 +59,7 @@ async fn end(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
         Ok((kept, ended))
     };
-    let render = |(kept, ended): (Duties, Duties)| Ok(ApiResponse::data(&json!({ "duties": kept, "ended": ended })));
+    let render = |(duties, ended): (Duties, Duties)| respond(&END_CLUSTER_DUTIES, &api::Duties { duties, ended });
     context.write_with_response(decide, render).await
 }
 

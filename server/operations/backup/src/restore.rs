@@ -23,6 +23,8 @@ mod tenant;
 mod uses;
 
 use keyward_api::backup::KEY_HEADER;
+use keyward_api::restore::RestoreQuery;
+use keyward_api::routes::backups::{CHECK_RESTORE, RESTORE_CLUSTER, RESTORE_SECRETS, RESUME_CLUSTER};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsWrite;
 use keyward_core::metrics::RouteFamily;
@@ -35,41 +37,27 @@ use keyward_storage::StoreError;
 use keyward_wire::fields::Field;
 
 use self::state::Target;
-use crate::destructions::restore::PARAMETER;
 use crate::format::BackupError;
 
 /// The restore endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.restore",
-        pattern: "restore",
         credential: Some(&credential::KEY_SHARE),
         effect: Effect::Widens(Safeguard::KeyShares),
         verb: "restore",
         guard: Guard::Public,
-        fields: &[
-            Field::bool("revoke_tokens"),
-            Field::bool("unseal_later"),
-            Field::bool(PARAMETER),
-            Field::bool("changes"),
-            Field::text("until"),
-            Field::bool("apply_revocations"),
-            Field::bool("force"),
-            Field::bool("dry_run"),
-            Field::NO_OTHERS,
-        ],
         handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::Uninitialised))),
-        ..STATE
+        ..STATE.serving(&RESTORE_CLUSTER)
     },
     Endpoint {
         name: "sys.restore.check",
-        pattern: "restore/check",
         verb: "check",
         guard: Guard::Public,
         writes: false,
         audit: AuditSpec::system("restore"),
         handler: Handler::Async(|context, _| Box::pin(state::check(context))),
-        ..STATE
+        ..STATE.serving(&CHECK_RESTORE)
     },
     Endpoint {
         name: "sys.snapshot.restore",
@@ -91,38 +79,26 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.restore.secrets",
-        pattern: "restore/secrets",
         effect: Effect::Destroys(Safeguard::Policy),
         verb: "restore",
         scopes: ScopeRule::AnyOf(&[SecretsWrite]),
         family: Some(RouteFamily::Backup),
         audit: AuditSpec { object: Some("secrets"), ..STATE.audit },
-        fields: &[
-            Field::text("path"),
-            Field::bool("dry_run"),
-            Field::text("tenant"),
-            Field::bool("changes"),
-            Field::text("until"),
-            Field::bool(PARAMETER),
-            Field::NO_OTHERS,
-        ],
         handler: Handler::Async(|context, _| Box::pin(secrets::restore(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&RESTORE_SECRETS)
     },
     Endpoint {
         name: "sys.resume",
-        pattern: "resume",
-        fields: &[Field::bool("check_original")],
         effect: Effect::Neutral,
         verb: "resume",
         audit: AuditSpec::config("resume"),
         handler: Handler::Async(|context, _| Box::pin(resume::resume(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&RESUME_CLUSTER)
     },
 ];
 
 const STATE_FIELDS: &[Field] =
-    &[Field::bool("revoke_tokens"), Field::bool("unseal_later"), Field::bool(PARAMETER), Field::NO_OTHERS];
+    &[Field::bool("revoke_tokens"), Field::bool("unseal_later"), Field::bool("apply_destructions"), Field::NO_OTHERS];
 /// Base definition for endpoints that restore this node's whole state.
 const STATE: Endpoint = Endpoint {
     family: Some(RouteFamily::Backup),
@@ -130,6 +106,19 @@ const STATE: Endpoint = Endpoint {
     audit: AuditSpec { object: Some("installation"), ..AuditSpec::new(EventKind::SysConfig, "restore", "system") },
     ..Endpoint::WRITE
 };
+
+/// The options of a whole restore. Vault's two routes take only those of [`STATE_FIELDS`].
+fn options(context: &Context<'_>, target: Target) -> Result<RestoreQuery, Refusal> {
+    if target == Target::Uninitialised {
+        return context.query_of_upload(&RESTORE_CLUSTER);
+    }
+    Ok(RestoreQuery {
+        revoke_tokens: context.params.flag("revoke_tokens")?,
+        unseal_later: context.params.flag("unseal_later")?,
+        apply_destructions: context.params.bool("apply_destructions")?,
+        ..RestoreQuery::default()
+    })
+}
 
 /// Parses the backup keys from the request headers.
 fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {

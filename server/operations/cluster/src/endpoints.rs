@@ -4,10 +4,16 @@ pub mod raft;
 
 use std::time::Duration;
 
+use keyward_api::cluster::{self as api, Formats, JoinToken, Members};
+use keyward_api::routes::cluster::{
+    CREATE_JOIN_TOKEN, LIST_CLUSTER_MEMBERS, PROMOTE_CLUSTER_MEMBER, REMOVE_CLUSTER_MEMBER, ROTATE_NODE_CA,
+};
+use keyward_api::{Hidden, Nullable};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, SYS_WRITE, Safeguard, ScopeRule,
 };
@@ -16,6 +22,7 @@ use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::enforcement::ClusterSettings;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
+use keyward_model::duration::SECOND;
 use keyward_node::build;
 use keyward_node::config::{is_loopback, is_node_name};
 use keyward_node::identity::raft_id;
@@ -26,9 +33,8 @@ use keyward_peers::token::TTL_S_MAX;
 use keyward_policy::Operation;
 use keyward_raft::{Candidacy, ChangeError, Member, Role};
 use keyward_state::{Draft, seal};
-use keyward_wire::fields::Field;
+use keyward_wire::duration;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
 
 use crate::autopilot::Autopilot;
 use crate::health::cluster::ClusterHealth;
@@ -57,60 +63,52 @@ const REPLICA_PERMIT: &str = "sys/cluster/join-token/replica";
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.join-token",
-        pattern: "cluster/join-token",
         credential: Some(&invitation::creator::JOIN_TOKEN),
         effect: Effect::Widens(Safeguard::Approval),
         verb: "create",
         audit: AuditSpec::config("join token"),
-        fields: &[
-            Field::duration("ttl").restricts(),
-            Field::text("name").restricts(),
-            Field::text("region"),
-            Field::bool("replica").restricts(),
-            Field::text("replace"),
-        ],
         handler: Handler::Async(|context, _| Box::pin(join_token(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&CREATE_JOIN_TOKEN)
     },
     Endpoint {
         name: "sys.cluster.rotate-ca",
-        pattern: "cluster/rotate-ca",
-        fields: &[],
         effect: Effect::Neutral,
         verb: "rotate",
         audit: AuditSpec::config("node authority"),
         handler: Handler::Async(|context, _| Box::pin(rotate_authority(context))),
-        ..Endpoint::WRITE
+        ..Endpoint::WRITE.serving(&ROTATE_NODE_CA)
     },
     Endpoint {
         name: "sys.cluster.members",
         is_essential: true,
-        pattern: "cluster/members",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         runs_on: RunsOn::PreferLeader,
         audit: AuditSpec::system("cluster member"),
         handler: Handler::Async(|context, _| Box::pin(members(context))),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_CLUSTER_MEMBERS)
     },
     Endpoint {
         name: "sys.cluster.members.remove",
-        pattern: "cluster/members/*",
         effect: Effect::Neutral,
-        verbs: &[Operation::Delete],
-        fields: &[Field::bool("force")],
-        handler: Handler::Async(|context, node| Box::pin(async move { remove(context, number(context, node)?).await })),
-        ..MEMBER
+        handler: Handler::Async(|context, node| {
+            Box::pin(async move {
+                let force = context.input(&REMOVE_CLUSTER_MEMBER)?.force;
+                remove(context, number(context, node)?, force).await
+            })
+        }),
+        ..MEMBER.serving(&REMOVE_CLUSTER_MEMBER)
     },
     Endpoint {
         name: "sys.cluster.members.promote",
-        pattern: "cluster/members/*/promote",
         effect: Effect::Neutral,
         verb: "promote",
-        fields: &[Field::bool("force")],
         handler: Handler::Async(|context, node| {
-            Box::pin(async move { promote(context, number(context, node)?).await })
+            Box::pin(async move {
+                let force = context.input(&PROMOTE_CLUSTER_MEMBER)?.force;
+                promote(context, number(context, node)?, force).await
+            })
         }),
-        ..MEMBER
+        ..MEMBER.serving(&PROMOTE_CLUSTER_MEMBER)
     },
     // A sealed node has nothing to protect. Otherwise the handler requires an operator.
     Endpoint {
@@ -169,24 +167,29 @@ fn id_or_number(text: &str) -> Option<u64> {
 }
 
 async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let ttl_s = context.params.duration("ttl")?.filter(|ttl_s| *ttl_s != 0).unwrap_or(TTL_S_MAX);
+    let request = context.input(&CREATE_JOIN_TOKEN)?;
+    let ttl = duration::parse(request.ttl.as_deref().unwrap_or_default());
+    let ttl_s = match ttl.map_err(|why| Refusal::malformed(format!("`ttl` must be a duration: {why}")))? / SECOND {
+        0 => TTL_S_MAX,
+        seconds => seconds,
+    };
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
         return Err(Refusal::malformed(format!("`ttl` must be from 1 s to {TTL_S_MAX} s")));
     }
 
-    let name = context.params.string("name")?.filter(|name| !name.is_empty()).map(|name| name.into_owned());
+    let name = request.name.filter(|name| !name.is_empty());
     if name.as_deref().is_some_and(|name| !is_node_name(name)) {
         return Err(Refusal::malformed("`name` must be 1 to 64 of letters, digits, `.`, `-` and `_`"));
     }
 
-    let region = context.params.string("region")?.filter(|region| !region.is_empty()).map(|region| region.into_owned());
+    let region = request.region.filter(|region| !region.is_empty());
     if region.as_deref().is_some_and(|region| !is_region_name(region)) {
         return Err(Refusal::malformed(format!(
             "`region` must be 1 to {REGION_BYTES_MAX} of lower-case letters, digits and `-`, and not begin with `-`"
         )));
     }
 
-    let role = match context.params.bool("replica")? {
+    let role = match request.replica {
         Some(true) => RequestedRole::Replica,
         Some(false) => RequestedRole::Voter,
         None => RequestedRole::Unspecified,
@@ -195,7 +198,7 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
     // This creates the row of a standalone node, which may itself be the node to replace.
     renewal::form_cluster(worker).await?;
-    let replaced = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
+    let replaced = match request.replace.filter(|node| !node.is_empty()) {
         None => None,
         Some(node) => Some(to_replace(context, &node)?),
     };
@@ -219,18 +222,17 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.write(decide).await?;
 
     let addresses = &token.addresses;
-    let expires = token.expires;
-    let text = token.text().map_err(Refusal::internal)?;
-    let mut response = ApiResponse::data(&json!({
-        "join_token": text.expose(),
-        "expires": expires.rfc3339(),
-        "ttl": ttl_s,
-        "addresses": addresses,
-        "name": token.name,
-        "replaces": replaces.map(hex_number),
-        "replica": row.region.is_some(),
-        "region": row.region,
-    }));
+    let made = JoinToken {
+        join_token: Hidden(token.text().map_err(Refusal::internal)?),
+        expires: token.expires.rfc3339(),
+        ttl: ttl_s.unsigned_abs(),
+        addresses: addresses.clone(),
+        name: token.name.clone(),
+        replaces: replaces.map(hex_number),
+        replica: row.region.is_some(),
+        region: row.region.clone(),
+    };
+    let mut response = respond(&CREATE_JOIN_TOKEN, &made)?;
     if addresses.iter().all(|address| is_loopback(address)) {
         response.warn(format!(
             "the token points to {}, which only nodes on this machine can reach; for a node on another machine, listen \
@@ -331,30 +333,31 @@ async fn members(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut members = list(context.worker, &health)?;
     let trusted = rotation::trusted(context.worker)?.unwrap_or_default();
     for (number, row, report) in reports? {
-        if let Some(entry) = members.iter_mut().find(|entry| entry["raft_id"] == hex_number(number)) {
-            entry["sealed"] = report.map(|report| report.is_sealed).into();
-            entry["missed_ca_rotation"] = rotation::has_missed_rotation(&row, &trusted).into();
+        if let Some(entry) = members.iter_mut().find(|entry| entry.raft_id == Some(hex_number(number))) {
+            entry.sealed = Nullable::Present(report.map(|report| report.is_sealed));
+            entry.missed_ca_rotation = Some(rotation::has_missed_rotation(&row, &trusted));
         }
     }
 
     let leadership = *node.leadership().borrow();
-    Ok(ApiResponse::data(&json!({
-        "members": members,
-        "leader": leadership.leader.map(hex_number),
-        "term": leadership.term,
-        "leader_timeout_ms": u64::try_from(node.leader_timeout().as_millis()).ok(),
-        "can_be_lost": leadership.leader.and(health.can_be_lost),
-        "authority_rotation": rows::authority(context.reader())?.map(|row| Phase::of(&row).name()),
-        "formats": formats(context.worker)?,
-    })))
+    let members = Members {
+        members,
+        leader: leadership.leader.map(hex_number),
+        term: Some(leadership.term),
+        leader_timeout_ms: u64::try_from(node.leader_timeout().as_millis()).ok(),
+        can_be_lost: leadership.leader.and(health.can_be_lost).map(|count| count as u64),
+        authority_rotation: rows::authority(context.reader())?.map(|row| Phase::of(&row).name().to_owned()),
+        formats: formats(context.worker)?,
+    };
+    respond(&LIST_CLUSTER_MEMBERS, &members)
 }
 
 /// The format in use, and the newest one that every member knows.
-fn formats(worker: &Worker) -> Result<Value, Refusal> {
+fn formats(worker: &Worker) -> Result<Formats, Refusal> {
     let rows = rows::nodes(worker.reader())?;
     let others = rows.iter().filter(|(number, _)| *number != worker.app.cluster.number());
     let known = others.map(|(_, row)| row.supported_format()).fold(build::FORMAT, u32::min);
-    Ok(json!({ "in_use": worker.tables()?.format, "known_by_all": known }))
+    Ok(Formats { in_use: worker.tables()?.format.into(), known_by_all: known.into() })
 }
 
 fn hex_number(number: u64) -> String {
@@ -362,7 +365,7 @@ fn hex_number(number: u64) -> String {
 }
 
 /// Lists the current Raft members and those about to be added.
-fn list(worker: &Worker, health: &ClusterHealth) -> Result<Vec<Value>, Refusal> {
+fn list(worker: &Worker, health: &ClusterHealth) -> Result<Vec<api::Member>, Refusal> {
     let app = &worker.app;
     let node = app.barrier.node();
     let rows = rows::nodes(worker.reader())?;
@@ -379,15 +382,16 @@ fn list(worker: &Worker, health: &ClusterHealth) -> Result<Vec<Value>, Refusal> 
     let describe = |number: u64| {
         let row = rows.iter().find(|(known, _)| *known == number).map(|(_, row)| row);
         let member = members.iter().find(|member| member.node == number);
-        let mut entry = describe(worker, number, row, member, (leader, status.committed));
         let health = health.member(number);
-        entry["candidacy"] = health.and_then(|health| health.candidacy).map(candidacy_name).into();
-        entry["conditions"] = health.map(|health| names(&health.conditions)).unwrap_or_default().into();
-        entry["disk_left_s"] = health.and_then(|health| health.disk_left_s).into();
-        entry["unmet_duties"] = health.map(|health| health.unmet_duties.clone()).unwrap_or_default().into();
-        entry["lacking_settings"] = settings.lacking(number).names().into();
-        entry["looser_settings"] = settings.looser(number).into();
-        entry
+        api::Member {
+            candidacy: health.and_then(|health| health.candidacy).map(|it| candidacy_name(it).to_owned()),
+            conditions: health.map(|health| names(&health.conditions)).into_iter().flatten().map(Into::into).collect(),
+            disk_left_s: health.and_then(|health| health.disk_left_s),
+            unmet_duties: health.map(|health| health.unmet_duties.clone()).unwrap_or_default(),
+            lacking_settings: settings.lacking(number).names().into_iter().map(Into::into).collect(),
+            looser_settings: settings.looser(number),
+            ..describe(worker, number, row, member, (leader, status.committed))
+        }
     };
     Ok(numbers.into_iter().map(describe).collect())
 }
@@ -406,7 +410,7 @@ fn describe(
     row: Option<&NodeRow>,
     member: Option<&Member>,
     (leader, committed): (Option<u64>, Option<u64>),
-) -> Value {
+) -> api::Member {
     let cluster = &worker.app.cluster;
     let is_self = number == cluster.number();
     let role = match (row, member) {
@@ -433,33 +437,36 @@ fn describe(
         _ => None,
     };
 
-    json!({
-        "id": row.map(|row| row.node.to_uuid()).or_else(|| is_self.then(|| cluster.node().to_uuid())),
-        "raft_id": hex_number(number),
-        "awaited_until": row
+    let version = if is_self { Some(build::VERSION) } else { row.and_then(|row| row.version.as_deref()) };
+    let format = if is_self { Some(build::FORMAT) } else { row.map(NodeRow::supported_format) };
+    api::Member {
+        id: row.map(|row| row.node.to_uuid()).or_else(|| is_self.then(|| cluster.node().to_uuid())),
+        raft_id: Some(hex_number(number)),
+        awaited_until: row
             .and_then(|row| row.contact_deadline(worker.app.config.cluster.arrive_s))
             .map(|until| until.rfc3339()),
-        "replaces": row.and_then(|row| row.replaces).map(hex_number),
-        "name": row.map(|row| row.name.as_str()).or(is_self.then_some(cluster.name())),
-        "role": role,
-        "region": row.and_then(|row| row.region.as_deref()),
-        "leader": leader == Some(number),
-        "node_address": row.map(|row| row.node_address.as_str()).or(member.map(|member| member.address.as_str())),
-        "api_address": row.map(|row| row.api_address.clone()).or_else(|| is_self.then(|| worker.app.address())),
+        replaces: row.and_then(|row| row.replaces).map(hex_number),
+        name: row.map(|row| row.name.as_str()).or(is_self.then_some(cluster.name())).map(str::to_owned),
+        role: Some(role.to_owned()),
+        region: row.and_then(|row| row.region.clone()),
+        leader: leader == Some(number),
+        node_address: row.map(|row| &row.node_address).or(member.map(|member| &member.address)).cloned(),
+        api_address: row.map(|row| row.api_address.clone()).or_else(|| is_self.then(|| worker.app.address())),
         // Only the leader tracks replication progress.
-        "lag": committed.zip(matched).map(|(committed, matched)| committed.saturating_sub(matched)),
-        "last_heard_ms": remote.and_then(|member| member.heard_ms),
-        "round_trip_ms": link.and_then(|link| link.round_trip).map(|time| time.as_micros() as f64 / 1000.0),
-        "link_error": link.and_then(|link| link.failure.as_deref()),
-        "no_vote_reason": no_vote,
-        "joined": row.map(|row| row.joined.rfc3339()),
-        "certificate_until": row.map(|row| row.certificate_until.rfc3339()),
-        "version": if is_self { Some(build::VERSION) } else { row.and_then(|row| row.version.as_deref()) },
-        "format": if is_self { Some(build::FORMAT) } else { row.map(NodeRow::supported_format) },
-    })
+        lag: committed.zip(matched).map(|(committed, matched)| committed.saturating_sub(matched)),
+        last_heard_ms: remote.and_then(|member| member.heard_ms),
+        round_trip_ms: link.and_then(|link| link.round_trip).map(|time| time.as_micros() as f64 / 1000.0),
+        link_error: link.and_then(|link| link.failure.as_deref()).map(str::to_owned),
+        no_vote_reason: no_vote,
+        joined: row.map(|row| row.joined.rfc3339()),
+        certificate_until: row.map(|row| row.certificate_until.rfc3339()),
+        version: version.map(str::to_owned),
+        format: format.map(u64::from),
+        ..api::Member::default()
+    }
 }
 
-async fn remove(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {
+async fn remove(context: &Context<'_>, number: u64, force: bool) -> Result<ApiResponse, Refusal> {
     name_in_audit(context, number)?;
     let app = &context.worker.app;
     if number == app.cluster.number() {
@@ -468,7 +475,6 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refus
         ));
     }
 
-    let force = context.params.bool("force")?.unwrap_or(false);
     // The member's usage counts can be fetched only while it is a member.
     (app.state::<CountsIndex>().take_over)(context.worker, number).await;
 
@@ -527,7 +533,7 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
     left.iter().filter(is_reachable).count() <= left.len() / 2
 }
 
-async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {
+async fn promote(context: &Context<'_>, number: u64, force: bool) -> Result<ApiResponse, Refusal> {
     name_in_audit(context, number)?;
     let node = context.worker.app.barrier.node();
     let members = node.members();
@@ -549,7 +555,6 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refu
         ));
     }
 
-    let force = context.params.bool("force")?.unwrap_or(false);
     let autopilot = Autopilot::load(context.reader())?;
     if member.role == Role::Learner
         && !force

@@ -9,6 +9,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use keyward_api::error::Code;
+use keyward_api::seals::RootGeneration;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
@@ -135,11 +136,9 @@ fn status(context: &Context<'_>) -> Result<Value, Refusal> {
         "pgp_fingerprint": "",
         "otp": "",
         "otp_length": otp_length(PREFIXES[0], tenant.as_deref()),
-        "keyward_key": approving_seal.key(),
     });
-    if let Some(tenant) = tenant {
-        body["tenant"] = tenant.into();
-    }
+    let own = RootGeneration { keyward_key: Some(approving_seal.key().to_owned()), tenant, ..Default::default() };
+    seal_keys::add_members(&mut body, &own);
     Ok(body)
 }
 

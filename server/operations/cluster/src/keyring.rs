@@ -1,5 +1,6 @@
 //! The keyring: its status, and rotation (`sys/key-status`, `sys/rotate`).
 
+use keyward_api::seals::KeyStatus;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
@@ -68,11 +69,13 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let active = keys.active_epoch();
     let epoch = keys.epochs().into_iter().find(|epoch| epoch.number == active);
     let (installed, uses) = epoch.map_or((context.worker.app.started, 0), |epoch| (epoch.created, epoch.uses));
-    let mut status = json!({ "term": active, "install_time": installed.rfc3339(), "encryptions": uses });
-    if let Some(rotation) = RootRotation::load(context.reader())? {
-        status["keyward_root_rotation_time"] = rotation.at.rfc3339().into();
-    }
-    Ok(ApiResponse::injected(&status))
+    let status = KeyStatus {
+        term: Some(active.into()),
+        install_time: Some(installed.rfc3339()),
+        encryptions: Some(uses),
+        keyward_root_rotation_time: RootRotation::load(context.reader())?.map(|rotation| rotation.at.rfc3339()),
+    };
+    Ok(ApiResponse::injected(&json!(status)))
 }
 
 /// Starts a new epoch for all new data. Existing data is rewrapped in the background.

@@ -11,10 +11,14 @@ mod steps;
 
 use std::sync::Arc;
 
+use keyward_api::Nullable;
+use keyward_api::routes::cluster::LIST_SEALS;
+use keyward_api::seals::{self as api, EarlierKey, Probe, RekeyStatus, SealInfo};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard, ScopeRule};
 use keyward_model::{Id, SecretBytes};
 use keyward_node::key_file;
@@ -27,7 +31,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::begin::new_passphrase;
 pub(crate) use self::steps::verify_keys;
-use crate::key_services::members::OwnProbe;
+use crate::key_services::members::{OwnProbe, shown};
 use crate::rekey::state::{Rekey, RekeyCeremony};
 use crate::{key_services, replicas, seal_keys};
 
@@ -36,11 +40,10 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.seals",
         is_essential: true,
-        pattern: "seals",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         audit: AuditSpec::system("seal"),
         handler: Handler::Async(|context, _| Box::pin(list(context))),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_SEALS)
     },
     first_step("sys.rekey.init", "rekey/init"),
     step("sys.rekey.update", "rekey/update", &[Update]),
@@ -116,7 +119,8 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
         ("init", Update) if !recovery && let Some(name) = begin::checked_service(context)? => {
             key_services::members::check(context.worker, seals.require(name)?, context.keys()?.domain()).await?;
-            json!({ "complete": true, "keyward_change": format!("check seal {name}") })
+            let keyward_change = Some(format!("check seal {name}"));
+            json!(RekeyStatus { complete: true, keyward_change, ..RekeyStatus::default() })
         }
         ("init", Update) => {
             *current = Some(begin::begin(context, &seals, recovery).await?);
@@ -162,12 +166,16 @@ fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
         "verification_required": rekey.is_some_and(|rekey| rekey.change.verified),
     });
     if let Some(rekey) = rekey {
-        body["keyward_change"] = rekey.change.to_string().into();
-        body["keyward_key"] = rekey.change.with.key().into();
-        body["keyward_seal"] = json!(rekey.change.set);
-        if let Some(nonce) = &rekey.verification {
-            body["verification_nonce"] = nonce.as_str().into();
-        }
+        let own = RekeyStatus {
+            keyward_change: Some(rekey.change.to_string()),
+            keyward_key: Some(rekey.change.with.key().to_owned()),
+            verification_nonce: rekey.verification.clone(),
+            keyward_seal: rekey.change.set.map(|name| name.as_str().to_owned()),
+            ..RekeyStatus::default()
+        };
+        // A change that gives no seal new keys has null here.
+        body["keyward_seal"] = Value::Null;
+        seal_keys::add_members(&mut body, &own);
     }
 
     body
@@ -178,42 +186,44 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut listed = Vec::new();
     for name in seals.names() {
         let record = seals.require(name)?;
-        let retiring = seals.is_retiring(name);
-        let mut seal =
-            json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring });
+        let mut seal = SealInfo {
+            name: Some(name.as_str().to_owned()),
+            shares: Some(record.shares.into()),
+            threshold: Some(record.threshold.into()),
+            retiring: Some(seals.is_retiring(name)),
+            ..SealInfo::default()
+        };
         if let Some(encrypted) = &record.service {
-            seal["key"] = encrypted.key.as_str().into();
-            if !encrypted.earlier.is_empty() {
-                let earlier =
-                    encrypted.earlier.iter().map(|(key, until)| json!({ "key": key, "until": until.rfc3339() }));
-                seal["earlier_keys"] = earlier.collect();
-            }
-            seal["probes"] = key_services::members::probes(context.worker, name).await?;
+            let earlier = encrypted.earlier.iter();
+            seal.key = Nullable::Present(Some(encrypted.key.clone()));
+            seal.earlier_keys =
+                earlier.map(|(key, until)| EarlierKey { key: key.clone(), until: until.rfc3339() }).collect();
+            seal.probes = key_services::members::probes(context.worker, name).await?;
         }
 
         listed.push(seal);
     }
 
     let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
-    let mut body = json!({
-        "seals": listed,
-        "pending_key_files": pending.collect::<Value>(),
-        "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
-    });
+    let mut all = api::Seals {
+        seals: listed,
+        replica_seals: Vec::new(),
+        pending_key_files: pending.collect(),
+        wrong_key_file: has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name().to_owned()),
+    };
 
-    let mut own_seals = Vec::new();
     for (_, row, report) in replicas::reports(context.worker).await?.into_iter().filter(|(_, row, _)| row.has_own_seal)
     {
         let OwnProbe { service, key, time, identity, error, warnings } =
             report.and_then(|report| report.own_seal).unwrap_or_default();
-        let probe =
-            json!({ "node": row.name, "time": time, "identity": identity, "error": error, "warnings": warnings });
-        own_seals.push(json!({ "name": service, "key": key, "probes": [probe] }));
+        all.replica_seals.push(SealInfo {
+            name: service.map(|name| name.as_str().to_owned()),
+            key: Nullable::Present(key),
+            probes: vec![Probe { node: Some(row.name), time, identity, error, warnings: shown(warnings) }],
+            ..SealInfo::default()
+        });
     }
-    if !own_seals.is_empty() {
-        body["replica_seals"] = own_seals.into();
-    }
-    Ok(ApiResponse::data(&body))
+    respond(&LIST_SEALS, &all)
 }
 
 /// Whether this node's key file holds a key that would be rejected at the next start.

@@ -10,71 +10,83 @@ mod commit;
 pub mod hand_over;
 pub(crate) mod staged_key;
 
+use keyward_api::root_rotation as api;
+use keyward_api::routes::cluster::{
+    CANCEL_ROOT_ROTATION, ENTER_ROOT_ROTATION_KEY, GET_ROOT_ROTATION, START_ROOT_ROTATION,
+};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_model::event::EventKind;
 use keyward_peers::rows;
-use keyward_policy::Operation::{Delete, Read, Update};
+use keyward_state::seal::SealName;
 use keyward_state::seal::root::RootRotation;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
 
 use self::ceremony::{Ceremony, RotationCeremony, Step};
 use crate::rotation::Phase;
-use crate::seal_keys::{KEY_FIELDS, RECOVERY_FIELDS, SHARE_FIELDS};
+use crate::seal_keys::{in_base64, in_hex};
 
 /// The endpoints of the ceremony. OpenBao's `sys/rotate/root/…` are those of a rekey.
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
+        name: "sys.root-rotation.read",
+        handler: Handler::Async(|context, _| Box::pin(read(context))),
+        ..STEP.serving(&GET_ROOT_ROTATION)
+    },
+    Endpoint {
         name: "sys.root-rotation.init",
-        pattern: "root-rotation/init",
-        effect: Effect::Widens(Safeguard::KeyShares),
-        verbs: &[Read, Update, Delete],
-        fields: &[
-            Field::group(SHARE_FIELDS),
-            Field::group(RECOVERY_FIELDS),
-            Field::text("with"),
-            Field::bool("skip_unavailable"),
-        ],
-        handler: Handler::Async(|context, _| Box::pin(init(context))),
-        ..STEP
+        handler: Handler::Async(|context, _| Box::pin(start(context))),
+        ..STEP.serving(&START_ROOT_ROTATION)
+    },
+    Endpoint {
+        name: "sys.root-rotation.cancel",
+        handler: Handler::Async(|context, _| Box::pin(cancel(context))),
+        ..STEP.serving(&CANCEL_ROOT_ROTATION)
     },
     Endpoint {
         name: "sys.root-rotation.update",
-        pattern: "root-rotation/update",
         credential: Some(&credential::KEY_SHARE),
-        effect: Effect::Widens(Safeguard::KeyShares),
-        verbs: &[Update],
-        fields: KEY_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(update(context))),
-        ..STEP
+        ..STEP.serving(&ENTER_ROOT_ROTATION_KEY)
     },
 ];
 
-const STEP: Endpoint = Endpoint { audit: AuditSpec::config("root key rotation"), ..Endpoint::WRITE };
+/// Every step runs on the leader, which holds the ceremony.
+const STEP: Endpoint = Endpoint {
+    effect: Effect::Widens(Safeguard::KeyShares),
+    audit: AuditSpec::config("root key rotation"),
+    ..Endpoint::WRITE
+};
 
-async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let app = &context.worker.app;
+    let current = app.state::<RotationCeremony>().lock(&app.barrier).await;
+    context.update_audit(|audit| audit.kind = EventKind::SysRead);
+    respond(&GET_ROOT_ROTATION, &status(context, current.as_ref())?)
+}
+
+async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let request = context.input(&START_ROOT_ROTATION)?;
     let app = &context.worker.app;
     let mut current = app.state::<RotationCeremony>().lock(&app.barrier).await;
-    match context.request.operation {
-        Read => context.update_audit(|audit| audit.kind = EventKind::SysRead),
-        Update if current.is_some() => {
-            return Err(Refusal::malformed(
-                "a rotation of the root key is in progress: see it with `keyward operator rotate -root -status`, or end it \
-                 with -cancel",
-            ));
-        }
-        Update => *current = Some(Ceremony::begin(context).await?),
-        _ => {
-            *current = None;
-            return Ok(ApiResponse::no_content());
-        }
+    if current.is_some() {
+        return Err(Refusal::malformed(
+            "a rotation of the root key is in progress: see it with `keyward operator rotate -root -status`, or end it \
+             with -cancel",
+        ));
     }
 
-    Ok(ApiResponse::data(&status(context, current.as_ref())?))
+    *current = Some(Ceremony::begin(context, &request).await?);
+    respond(&START_ROOT_ROTATION, &status(context, current.as_ref())?)
+}
+
+async fn cancel(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let app = &context.worker.app;
+    *app.state::<RotationCeremony>().lock(&app.barrier).await = None;
+    Ok(ApiResponse::no_content())
 }
 
 /// Accepts one key. The last one completes the rotation.
@@ -93,7 +105,7 @@ async fn update(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
              of leader; `keyward operator key-status` shows when the root key last changed",
         )
     })?;
-    let Step { shares, is_last } = ceremony.accept_key(context).await?;
+    let Step { shares, is_last } = ceremony.accept_key(context, &context.input(&ENTER_ROOT_ROTATION_KEY)?).await?;
 
     // The ceremony ends whatever the outcome: a key that was handed over is never offered again.
     let outcome = if is_last && let Some(ceremony) = current.take() {
@@ -103,25 +115,31 @@ async fn update(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     };
 
     let mut body = status(context, current.as_ref())?;
-    for (field, shares) in shares {
-        crate::seal_keys::disclose(&mut body, field, &shares);
+    for (seal, shares) in shares {
+        if seal == SealName::Recovery {
+            body.recovery_keys = in_hex(&shares);
+            body.recovery_keys_base64 = in_base64(&shares);
+        } else {
+            body.keys = in_hex(&shares);
+            body.keys_base64 = in_base64(&shares);
+        }
     }
 
     if let Some(outcome) = outcome {
-        body["complete"] = true.into();
-        body["new_key_files"] = outcome.has_key_files.into();
-        body["skipped"] = outcome.skipped.into();
-        body["unconfirmed"] = outcome.unconfirmed.into();
+        body.complete = true;
+        body.new_key_files = Some(outcome.has_key_files);
+        body.skipped = Some(outcome.skipped);
+        body.unconfirmed = Some(outcome.unconfirmed);
     }
 
-    Ok(ApiResponse::data(&body))
+    respond(&ENTER_ROOT_ROTATION_KEY, &body)
 }
 
-fn status(context: &Context<'_>, ceremony: Option<&Ceremony>) -> Result<Value, Refusal> {
-    let mut body = ceremony.map_or_else(|| json!({ "started": false }), Ceremony::status);
-    body["complete"] = false.into();
-    body["last_rotation"] = json!(RootRotation::load(context.reader())?.map(|rotation| rotation.at.rfc3339()));
-    body["authority_rotation"] =
-        rows::authority(context.reader())?.as_ref().map_or(Phase::Settled, Phase::of).name().into();
-    Ok(body)
+fn status(context: &Context<'_>, ceremony: Option<&Ceremony>) -> Result<api::RootRotation, Refusal> {
+    let phase = rows::authority(context.reader())?.as_ref().map_or(Phase::Settled, Phase::of);
+    Ok(api::RootRotation {
+        last_rotation: RootRotation::load(context.reader())?.map(|rotation| rotation.at.rfc3339()),
+        authority_rotation: phase.name().to_owned(),
+        ..ceremony.map(Ceremony::status).unwrap_or_default()
+    })
 }

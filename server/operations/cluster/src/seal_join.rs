@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use keyward_api::error::Code;
+use keyward_api::status::SealStatus;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
@@ -32,7 +33,6 @@ use keyward_peers::unseal::key_service;
 use keyward_peers::{join_client, pending, rows, waiting};
 use keyward_state::seal::{self, SealName};
 use parking_lot::{Mutex, MutexGuard};
-use serde_json::Value;
 use tokio::sync::{oneshot, watch};
 
 pub(crate) use self::claim::claim;
@@ -131,24 +131,22 @@ pub fn has_cluster(app: &App) -> bool {
 }
 
 /// Completes the `sys/seal-status` of a node without data.
-pub fn describe(app: &App, status: &mut Value) {
+pub fn describe(app: &App, status: &mut SealStatus) {
     if app.config.cluster.seal_join.is_none() {
         return;
     }
 
-    status["initialized"] = has_cluster(app).into();
+    status.initialized = Some(has_cluster(app));
     let joiner = app.state::<Joiner>();
-    if *joiner.joined.borrow() {
-        status["keyward_restarting"] = true.into();
-    }
+    status.keyward_restarting = *joiner.joined.borrow();
 
     let state = joiner.state();
     if let Some(record) = state.challenge.as_ref().and_then(Challenge::shares) {
-        status["t"] = record.threshold.into();
-        status["n"] = record.shares.into();
+        status.threshold = Some(record.threshold.into());
+        status.shares = Some(record.shares.into());
     }
     if let Some(report) = &state.report {
-        status["keyward_waiting"] = report.as_str().into();
+        status.keyward_waiting = Some(report.clone());
     }
 }
 

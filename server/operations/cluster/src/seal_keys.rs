@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_api::Hidden;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::app::App;
@@ -10,7 +11,8 @@ use keyward_model::SecretBytes;
 use keyward_state::error::storage;
 use keyward_state::seal::{self, OpenError, OpenedKeys, SealName, Seals};
 use keyward_wire::fields::Field;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 /// The parameters that ask for new shares.
 pub const SHARE_FIELDS: &[Field] = &[
@@ -36,14 +38,25 @@ pub const INVALID_KEY: &str = "invalid key: failed to decrypt keys from storage:
 
 /// The seal that a parameter names.
 pub fn seal_param(context: &Context<'_>, field: &str) -> Result<Option<SealName>, Refusal> {
-    let text = context.params.string(field)?.filter(|text| !text.is_empty());
-    Ok(text.map(|text| SealName::parse(&text)).transpose()?)
+    seal_named(context.params.string(field)?.as_deref())
+}
+
+/// The seal with this name, unless that is missing or empty.
+pub(crate) fn seal_named(name: Option<&str>) -> Result<Option<SealName>, Refusal> {
+    Ok(name.filter(|name| !name.is_empty()).map(SealName::parse).transpose()?)
 }
 
 /// The parameter `key`, as a key of `seal`.
 pub(super) fn key_param(context: &Context<'_>, seal: SealName) -> Result<SecretBytes, Refusal> {
-    let text = context.params.verbatim("key")?.filter(|key| !key.is_empty());
-    parse(&text.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?, seal)
+    entered_key(context.params.verbatim("key")?.as_deref().unwrap_or_default(), seal)
+}
+
+/// Like [`parse`], and refuses an empty text.
+pub(crate) fn entered_key(text: &str, seal: SealName) -> Result<SecretBytes, Refusal> {
+    if text.is_empty() {
+        return Err(Refusal::malformed("'key' must be specified in request body as JSON"));
+    }
+    parse(text, seal)
 }
 
 /// Parses a key of `seal`: a passphrase verbatim, any other key from hex or base64.
@@ -67,8 +80,23 @@ pub fn decoded(text: &str) -> Result<SecretBytes, Refusal> {
 
 /// Adds new shares to a response: in hex as `field`, and in base64.
 pub fn disclose(body: &mut Value, field: &str, shares: &[SecretBytes]) {
-    body[field] = shares.iter().map(|share| hex::encode(share.expose())).collect();
-    body[format!("{field}_base64")] = shares.iter().map(|share| STANDARD.encode(share.expose())).collect();
+    body[field] = json!(in_hex(shares));
+    body[format!("{field}_base64")] = json!(in_base64(shares));
+}
+
+pub(crate) fn in_hex(shares: &[SecretBytes]) -> Vec<Hidden> {
+    shares.iter().map(|share| Hidden::new(hex::encode(share.expose()))).collect()
+}
+
+pub(crate) fn in_base64(shares: &[SecretBytes]) -> Vec<Hidden> {
+    shares.iter().map(|share| Hidden::new(STANDARD.encode(share.expose()))).collect()
+}
+
+/// Adds Keyward's members to a response of Vault's, from the message that clients read.
+pub(crate) fn add_members(body: &mut Value, message: &impl Serialize) {
+    if let (Some(body), Value::Object(members)) = (body.as_object_mut(), json!(message)) {
+        body.extend(members);
+    }
 }
 
 /// Returns the root key, or `None` if `keys` do not open the seal. Runs on a blocking thread, since passphrase
@@ -98,8 +126,11 @@ pub fn invalid_config(why: &str) -> Refusal {
 
 /// Parses the requested number of shares and the threshold. Returns `None` if neither was given.
 pub fn share_config(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
-    let count = context.params.int(shares)?;
-    let needed = context.params.int(threshold)?;
+    share_numbers(context.params.int(shares)?, context.params.int(threshold)?)
+}
+
+/// Like [`share_config`], for numbers that are read already.
+pub(crate) fn share_numbers(count: Option<i64>, needed: Option<i64>) -> Result<Option<(u8, u8)>, Refusal> {
     if count.is_none() && needed.is_none() {
         return Ok(None);
     }

@@ -21,6 +21,8 @@ use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use keyward_api::destructions::Scope;
+
 pub use self::revived::{Destroyed, Revived};
 use super::{KV2, SecretStore};
 use crate::engines::kv1;
@@ -43,18 +45,6 @@ pub struct Destruction {
     pub place: Id,
     /// The versions that lost their values.
     pub versions: Vec<VersionId>,
-}
-
-/// The extent of a destruction.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Scope {
-    /// Some versions of a secret.
-    Versions,
-    /// A secret with its metadata. This includes the versions that were pruned before.
-    Secret,
-    /// A mount with everything in it.
-    Mount,
 }
 
 /// Identifies a version of a secret. The number alone does not: it is used again after a restore.

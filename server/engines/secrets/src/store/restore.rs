@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::restore::RestoredSecret;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation,
@@ -25,7 +26,7 @@ use keyward_model::{Id, OrderBy as _, Row, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_state::tree::{Tree, join};
 use keyward_storage::Reader;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::source::Source;
 use super::attribution::Caller;
@@ -77,8 +78,8 @@ pub enum Restorer<'a> {
 pub struct RestoreReport {
     /// The number of secrets for each result.
     pub counts: BTreeMap<&'static str, u64>,
-    /// `{path, result, version, reason, destroyed}` for each secret that the caller may read.
-    pub secrets: Vec<Value>,
+    /// The result for each secret that the caller may read.
+    pub secrets: Vec<RestoredSecret>,
     /// The number of restored values that had been destroyed since the backup.
     pub revived: usize,
     /// The last refusal of a leaked value, which becomes the response once the folder is done.
@@ -152,15 +153,15 @@ impl SecretStore {
             tokio::task::yield_now().await;
         }
 
-        report.secrets.order_by(|a, b| a["path"].as_str().cmp(&b["path"].as_str()));
+        report.secrets.order_by(|a, b| a.path.cmp(&b.path));
 
         let Some((problem, cause)) = report.leak.take() else { return Ok(report) };
         let counts: Vec<_> = report.counts.iter().map(|(result, count)| format!("{count} {result}")).collect();
         let effect = if dry_run { "nothing was changed; a restore would go on" } else { "the restore went on" };
         let mut lines = vec![cause.into_string(), format!("{effect} with the folder: {}", counts.join(", "))];
         for secret in &report.secrets {
-            if let (Some(path), Some(reason)) = (secret["path"].as_str(), secret["reason"].as_str()) {
-                lines.push(format!("{}: {reason}", printable(path)));
+            if let Some(reason) = &secret.reason {
+                lines.push(format!("{}: {reason}", printable(&secret.path)));
             }
         }
         Err(Refusal::Described(problem, lines.join("\n").into()))
@@ -223,12 +224,13 @@ impl Restore<'_> {
         let count = report.counts.entry(result).or_default();
         *count += 1;
         if *count <= LISTED_MAX && !is_hidden {
-            let path = format!("{}{path}", self.mount.path);
-            let mut secret = json!({ "path": path, "result": result, "version": version, "reason": reason });
-            if let Some(at) = destroyed {
-                secret["destroyed"] = json!(at.rfc3339_seconds());
-            }
-            report.secrets.push(secret);
+            report.secrets.push(RestoredSecret {
+                path: format!("{}{path}", self.mount.path),
+                result: result.to_owned(),
+                version,
+                reason: reason.map(str::to_owned),
+                destroyed: destroyed.map(|at| at.rfc3339_seconds()),
+            });
         }
 
         Ok(())

@@ -3,12 +3,13 @@
 use std::io::Read;
 use std::path::Path;
 
+use keyward_api::destructions::{DestructionReport, ListStatus, RevivedSecret};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::pause::Restored;
 use keyward_crypto::{Keyring, RootKey};
 use keyward_model::{Id, Timestamp};
 use keyward_secrets::store::SecretStore;
-use keyward_secrets::store::destroyed::{Destroyed, Revived, Scope};
+use keyward_secrets::store::destroyed::{Destroyed, Revived};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
@@ -23,53 +24,6 @@ const FIRST_RECORDED_FORMAT: u32 = 10;
 
 /// Maximum number of secrets that a report lists. All are counted.
 const REVIVED_LISTED_MAX: usize = 1000;
-
-/// The member `destructions` of the response to a restore.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Report {
-    /// All lists that were found.
-    pub lists: Vec<ListStatus>,
-    /// The time of the newest list of the cluster that made the backup. Without one, destructions there are unknown.
-    pub complete_until: Option<String>,
-    /// Set if that list lacks destructions between the backup and this time.
-    pub incomplete_before: Option<String>,
-    /// Whether destroyed versions are erased again.
-    pub applied: bool,
-    /// Whether the node has no keys yet, so that it checks the signatures and finds the versions when it is unsealed.
-    pub deferred: bool,
-    /// The number of secrets with destroyed versions. A restore of single secrets counts those that it writes.
-    pub count: usize,
-    /// The first of them, in a whole restore.
-    pub secrets: Vec<RevivedSecret>,
-}
-
-/// A list in a [`Report`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ListStatus {
-    /// Its path or URL.
-    pub name: String,
-    /// The time at which it was made, if it is used.
-    pub made: Option<String>,
-    /// The reason why it is not used.
-    pub problem: Option<String>,
-}
-
-/// A secret in a [`Report`].
-#[derive(Debug, Serialize, Deserialize)]
-pub struct RevivedSecret {
-    /// Its path, unless the caller has shown no right to see it.
-    pub path: Option<String>,
-    /// Its id; `None` in KV version 1.
-    pub secret_id: Option<String>,
-    /// The destroyed versions.
-    pub versions: Vec<u64>,
-    /// The extent of the destruction.
-    pub scope: Scope,
-    /// The time of the last destruction.
-    pub destroyed: String,
-}
 
 /// The facts about a backup that lists are compared with.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -88,7 +42,7 @@ pub(super) struct Origin {
 #[derive(Debug)]
 pub(super) struct Assessment {
     origin: Origin,
-    pub(super) report: Report,
+    pub(super) report: DestructionReport,
     pub(super) lists: Vec<List>,
     /// Whether a file that may be a list of this installation cannot be used.
     has_unusable: bool,
@@ -103,7 +57,7 @@ pub fn preview(
     folder: &Path,
     root: &RootKey,
     (files, apply): (&[ListFile], Option<bool>),
-) -> Result<Report, String> {
+) -> Result<DestructionReport, String> {
     let work = || {
         let unpacked = Unpacked::new(source, folder, |_| Ok::<_, BackupError>(()))?;
         let keys = unpacked.open(root)?;
@@ -145,7 +99,7 @@ impl Origin {
 impl Assessment {
     /// Checks the files. Without `keys`, their signatures are not checked.
     pub(super) fn new(origin: Origin, files: &[ListFile], keys: Option<&Keyring>) -> Self {
-        let report = Report { deferred: keys.is_none(), ..Report::default() };
+        let report = DestructionReport { deferred: keys.is_none(), ..DestructionReport::default() };
         let mut this = Self { origin, report, lists: Vec::new(), has_unusable: false };
         for file in files {
             let mut status = ListStatus { name: file.name.clone(), ..ListStatus::default() };

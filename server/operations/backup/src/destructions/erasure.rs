@@ -9,9 +9,12 @@ mod members;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use keyward_api::destructions::{BackupCopy, ErasedVersion, Erasure, MemberCopy};
+use keyward_api::routes::backups::GET_ERASURE;
 use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::pause::Restored;
 use keyward_kv::{SecretRecord, Status};
 use keyward_model::{Id, OrderBy as _, Timestamp};
@@ -19,7 +22,6 @@ use keyward_node::config::Location;
 use keyward_secrets::store::destroyed::{Coverage, Destruction, VersionId};
 use keyward_secrets::store::{KV2, SecretStore};
 use keyward_wire::response::ApiResponse;
-use serde::{Deserialize, Serialize};
 
 use self::backups::Stored;
 use self::members::Holding;
@@ -30,74 +32,6 @@ use super::shown;
 const ERASURE_VERSIONS_MAX: usize = 100;
 /// Maximum number of entries of the record that a request reads.
 const ENTRIES_READ_MAX: usize = 1000;
-
-/// The `data` of the response.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Erasure {
-    /// Whether a secret exists at the path now.
-    pub exists: bool,
-    /// The time from which the record lacks no destruction.
-    pub complete_from: String,
-    /// The destination of the schedule, if its backups were listed.
-    pub destination: Option<String>,
-    /// The destroyed versions, the newest first.
-    pub versions: Vec<ErasedVersion>,
-    /// Whether older ones are left out.
-    pub truncated: bool,
-    /// The places about which Keyward knows nothing.
-    pub unknown: Vec<String>,
-}
-
-/// A destroyed version.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ErasedVersion {
-    /// Its number.
-    pub version: u64,
-    /// The time of its write.
-    pub created: String,
-    /// The time of its destruction, if the record has it.
-    pub destroyed: Option<String>,
-    /// Whether it belongs to a secret that was removed with its metadata.
-    pub secret_removed: bool,
-    /// Whether a restore has brought it back.
-    pub restored: bool,
-    /// The state of each member.
-    pub members: Vec<MemberCopy>,
-    /// The number of backups at the destination that may hold it.
-    pub backup_count: usize,
-    /// The newest of them.
-    pub backups: Vec<BackupCopy>,
-    /// Whether a member or a backup may hold it, or did not answer.
-    pub recoverable: bool,
-    /// The time at which the last of these copies is expected to go; `None` if there is none, or one has no known end.
-    pub last_copy_expires: Option<String>,
-}
-
-/// The Raft log and the snapshots of a member.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MemberCopy {
-    /// The member's name.
-    pub name: String,
-    /// Whether they may hold the version; `None` if the member did not answer.
-    pub may_hold: Option<bool>,
-    /// The time at which that ends, if it is known.
-    pub until: Option<String>,
-    /// The reason.
-    pub reason: String,
-}
-
-/// A backup that may hold a version.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct BackupCopy {
-    /// Its file name.
-    pub name: String,
-    /// The time at which retention removes it if the schedule keeps running; `None` if it never does.
-    pub expires: Option<String>,
-}
 
 /// A destroyed version, as the record and the secret's metadata have it.
 #[derive(Clone, Copy, Debug)]
@@ -122,14 +56,10 @@ pub async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         ));
     }
 
-    if context.params.names().iter().any(|name| name != "version") {
-        return Err(Refusal::malformed("unknown parameter; this path takes version"));
+    let wanted = context.input(&GET_ERASURE)?.version;
+    if wanted == Some(0) {
+        return Err(Refusal::malformed("`version` must be 1 or more"));
     }
-    let wanted = match context.params.int64("version")? {
-        Some(number @ 1..) => Some(number.unsigned_abs()),
-        Some(_) => return Err(Refusal::malformed("`version` must be 1 or more")),
-        None => None,
-    };
 
     let record = SecretStore::record(&authorization)?;
     let entries = SecretStore::destructions(&authorization, ENTRIES_READ_MAX)?;
@@ -161,7 +91,7 @@ pub async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     }
 
-    Ok(ApiResponse::json(serde_json::to_vec(&erasure).map_err(Refusal::internal)?))
+    respond(&GET_ERASURE, &erasure)
 }
 
 /// Joins the entries, the newest first, with the versions that the metadata shows as destroyed.

@@ -15,8 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::list::{LIST_BYTES_MAX, ListError, Parsed};
 use crate::destination::{Destination, Revision};
 
-/// The request header of a restore that has the number of bytes of [`encode`] ahead of the backup.
-pub const HEADER: &str = "keyward-destructions-length";
 /// File name extension of a list.
 pub const EXTENSION: &str = ".destroyed";
 /// Maximum size of all lists of one restore. Further lists are not used.

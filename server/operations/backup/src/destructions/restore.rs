@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use keyward_api::destructions::{DestructionReport, LENGTH_HEADER};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::app::App;
@@ -13,15 +14,13 @@ use keyward_secrets::store::destroyed::Destroyed;
 use keyward_state::seal::OpenedKeys;
 use keyward_storage::{Options, Reader, Store};
 
-use super::assessment::{Assessment, Origin, Report};
-use super::files::{self, HEADER, LISTS_BYTES_MAX, ListFile};
+use super::assessment::{Assessment, Origin};
+use super::files::{self, LISTS_BYTES_MAX, ListFile};
 use super::list::List;
 use super::pending::Pending;
 use super::{ask_destination, blocking};
 use crate::format::{BackupError, Manifest};
 
-/// The parameter that overrides `backup.apply_destructions`.
-pub(crate) const PARAMETER: &str = "apply_destructions";
 /// The name of this node's record among the lists.
 pub(super) const OWN_RECORD: &str = "the record of the running cluster";
 /// Room for the names of the lists in a request.
@@ -37,7 +36,7 @@ pub(crate) struct Destructions {
 
 /// The destructions of a whole restore that is ready to be installed.
 pub(crate) struct Plan {
-    pub(crate) report: Report,
+    pub(crate) report: DestructionReport,
     /// The revocations to apply again, which wait in the same file.
     pub(crate) revocations: Vec<u8>,
     domain: Id,
@@ -46,7 +45,7 @@ pub(crate) struct Plan {
 
 /// The number of bytes that precede the backup in the request's body. `None` if the client does not know of lists.
 pub(crate) fn announced_bytes(context: &Context<'_>) -> Result<Option<usize>, Refusal> {
-    let Some(value) = context.request.headers.get(HEADER) else { return Ok(None) };
+    let Some(value) = context.request.headers.get(LENGTH_HEADER) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.parse::<usize>().ok()) {
         Some(bytes) if bytes <= LISTS_BYTES_MAX + NAMES_BYTES => Ok(Some(bytes)),
         _ => Err(Refusal::malformed(format!(
@@ -71,6 +70,7 @@ impl Destructions {
         context: &Context<'_>,
         manifest: &Manifest,
         mut files: Vec<ListFile>,
+        apply: Option<bool>,
     ) -> Result<Self, Refusal> {
         let app = &context.worker.app;
         let domain = manifest.domain;
@@ -87,7 +87,7 @@ impl Destructions {
         }
 
         files.extend(own_record(app, domain).await);
-        Ok(Self { domain, files, apply: context.params.bool(PARAMETER)? })
+        Ok(Self { domain, files, apply })
     }
 
     /// For a restore of single secrets: the report about the lists, and the destructions since the backup.
@@ -96,7 +96,7 @@ impl Destructions {
         app: &Arc<App>,
         (manifest, reader): (&Manifest, &Reader),
         keys: OpenedKeys,
-    ) -> Result<(Report, Destroyed, OpenedKeys), Refusal> {
+    ) -> Result<(DestructionReport, Destroyed, OpenedKeys), Refusal> {
         let origin = Origin::of(manifest, reader)?;
         let work = move |app: &App| {
             let assessment = self.assess(app, origin, Some(&keys.keyring))?;
@@ -141,7 +141,7 @@ impl Destructions {
 impl Plan {
     /// Saves the work that follows the installation as the new `cluster`. Call it once the node serves no requests: it
     /// reads the node's record again, which the installation replaces.
-    pub(crate) async fn save(self, app: &Arc<App>, cluster: Id) -> Result<Report, Refusal> {
+    pub(crate) async fn save(self, app: &Arc<App>, cluster: Id) -> Result<DestructionReport, Refusal> {
         let Self { report, revocations, domain, mut pending } = self;
         pending.files.retain(|file| file.name != OWN_RECORD);
         pending.files.extend(own_record(app, domain).await);

@@ -4,7 +4,6 @@ use std::io::Read;
 use std::path::Path;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::context::Context;
 use keyward_model::Timestamp;
 
 use crate::changes::replay;
@@ -29,13 +28,15 @@ pub(super) enum LastState {
 
 impl HistoryOptions {
     /// Returns `None` if the body is a plain backup.
-    pub(super) fn of(context: &Context<'_>) -> Result<Option<Self>, Refusal> {
+    pub(super) fn of(
+        changes: bool,
+        until: Option<&str>,
+        apply_revocations: Option<bool>,
+    ) -> Result<Option<Self>, Refusal> {
         let invalid = || Refusal::malformed("`until` must be a time like 2026-01-31T08:00:00Z");
-        let until = context.params.string("until")?;
-        let until = until.map(|text| Timestamp::parse_rfc3339(&text).ok_or_else(invalid)).transpose()?;
-        let apply_revocations = context.params.bool("apply_revocations")?;
+        let until = until.map(|text| Timestamp::parse_rfc3339(text).ok_or_else(invalid)).transpose()?;
 
-        if context.params.bool("changes")? == Some(true) {
+        if changes {
             return Ok(Some(Self { until, apply_revocations }));
         }
         if until.is_some() || apply_revocations.is_some() {

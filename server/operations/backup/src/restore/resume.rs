@@ -1,18 +1,21 @@
 //! Ends the pause, unless the cluster from which the data came is evidently alive.
 
+use keyward_api::restore::Resumed;
+use keyward_api::routes::backups::RESUME_CLUSTER;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause::{NoticedMove, Pause, Restored};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use crate::second_cluster::Search;
 use crate::status::BackupStatus;
 
 /// `sys/resume`.
 pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let request = context.input(&RESUME_CLUSTER)?;
     let app = &context.worker.app;
     if NoticedMove::of(app).is_some() {
         return Err(Refusal::unavailable("the move of this cluster is not complete yet; try again"));
@@ -21,12 +24,12 @@ pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal
     let restored = Restored::load(context.reader())?.filter(|restored| restored.paused);
     let pause = Pause::load(context.reader())?;
     let Some(began) = restored.map(|restored| restored.at).max(pause.as_ref().map(|pause| pause.since)) else {
-        return Ok(ApiResponse::data(&json!({ "was_paused": false })));
+        return respond(&RESUME_CLUSTER, &Resumed { was_paused: false });
     };
 
     let now = app.barrier.now();
     let cluster = BackupStatus::load(context.reader())?.cluster;
-    if context.params.bool("check_original")? == Some(true) {
+    if request.check_original {
         // A running cluster stores a backup in each interval.
         let since = now.plus_seconds(-2 * i64::from(app.config.backup.interval_s)).max(began);
         let mut search = Search::new(context.worker, cluster)?;
@@ -54,7 +57,7 @@ pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal
         }
         Pause::end(draft)
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::data(&json!({ "was_paused": true })))).await
+    context.write_with_response(decide, |()| respond(&RESUME_CLUSTER, &Resumed { was_paused: true })).await
 }
 
 /// The addresses at which a restored copy may find this node. A single node has no member row that would say so.

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use futures_util::future::try_join_all;
-use keyward_api::backup::RevocationReport;
+use keyward_api::restore::RevocationReport;
 use keyward_cluster::api_ca;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;

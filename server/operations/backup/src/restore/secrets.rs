@@ -3,8 +3,11 @@
 
 use std::sync::Arc;
 
+use keyward_api::restore::{RestoreSecretsQuery, RestoredSecrets};
+use keyward_api::routes::backups::RESTORE_SECRETS;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Mount, MountTable};
@@ -13,9 +16,8 @@ use keyward_model::Table;
 use keyward_secrets::engines::{kv1, kv2};
 use keyward_secrets::store::{BackupMount, RestoreReport, Restorer, SecretStore, canonical_folder};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
-use super::history::LastState;
+use super::history::{HistoryOptions, LastState};
 use super::own_keys;
 use super::staging::Staging;
 use super::tenant::TargetTenant;
@@ -23,12 +25,11 @@ use crate::format::{BackupError, Manifest, Unpacked};
 
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let RestoreSecretsQuery { path, dry_run, tenant, changes, until, apply_destructions } =
+        context.query_of_upload(&RESTORE_SECRETS)?;
     super::require_upload(context)?;
-    let path =
-        context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
-    let dry_run = context.params.bool("dry_run")?.unwrap_or(false);
 
-    let tenant = TargetTenant::of(context)?;
+    let tenant = TargetTenant::of(context, tenant.as_deref())?;
     let worker: &Worker = match &tenant {
         Some(tenant) => &tenant.worker,
         None => context.worker,
@@ -69,13 +70,14 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     };
 
     let staging = Staging::take(&context.worker.app).await?;
-    let (keys, unpacked) = staging.receive(context, admit, open).await?;
+    let history = HistoryOptions::of(changes, until.as_deref(), None)?;
+    let (keys, unpacked) = staging.receive(context, history, admit, open).await?;
     let reader = &unpacked.store.reader().map_err(BackupError::from)?;
     let created = unpacked.summary.manifest.created;
 
     let app = &context.worker.app;
     let manifest = &unpacked.summary.manifest;
-    let destructions = staging.destructions(context, manifest).await?;
+    let destructions = staging.destructions(context, manifest, apply_destructions).await?;
     let (mut lists, destroyed, keys) = destructions.for_secrets(app, (manifest, reader), keys).await?;
 
     let of_tenant = tenant.as_ref().map(|tenant| tenant.in_backup(&keys.keyring, reader)).transpose()?;
@@ -111,10 +113,11 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     }
 
     lists.count = revived;
-    let mut response = ApiResponse::data(
-        &json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets, "destructions": lists }),
-    );
-    if tenant.is_some() && counts.values().sum::<u64>() > secrets.len() as u64 {
+    let has_unnamed = counts.values().sum::<u64>() > secrets.len() as u64;
+    let counts = counts.into_iter().map(|(result, count)| (result.to_owned(), count)).collect();
+    let restored = RestoredSecrets { as_of: created.rfc3339(), dry_run, secrets, counts, destructions: lists };
+    let mut response = respond(&RESTORE_SECRETS, &restored)?;
+    if tenant.is_some() && has_unnamed {
         response
             .warn("of a tenant's folder, only the missing secrets are restored, and their names are not shown".into());
     }

@@ -59,8 +59,9 @@ impl Staging {
         &self,
         context: &Context<'_>,
         manifest: &Manifest,
+        apply: Option<bool>,
     ) -> Result<Destructions, Refusal> {
-        Destructions::collect(context, manifest, self.lists.take()).await
+        Destructions::collect(context, manifest, self.lists.take(), apply).await
     }
 
     /// Path of the unpacked database.
@@ -72,6 +73,7 @@ impl Staging {
     pub(super) async fn receive<A: Default, T: Send + 'static>(
         &self,
         context: &Context<'_>,
+        history: Option<HistoryOptions>,
         admit: impl FnOnce(&App, &Manifest) -> Result<A, Refusal> + Send + 'static,
         finish: impl FnOnce(&App, Unpacked, LastState, A) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
@@ -79,7 +81,6 @@ impl Staging {
         let app = Arc::clone(&context.worker.app);
         let directory = self.directory.clone();
         let lists_bytes = announced_bytes(context)?.unwrap_or(0);
-        let history = HistoryOptions::of(context)?;
 
         let work = move |body: &mut dyn Read| {
             let lists = read_uploaded(body, lists_bytes)?;

@@ -6,11 +6,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyward_api::Hidden;
+use keyward_api::destructions::DestructionReport;
+use keyward_api::restore::{RestoreCheck, RestoreQuery, Restored};
+use keyward_api::routes::backups::{CHECK_RESTORE, RESTORE_CLUSTER};
 use keyward_approvals::changes::{self, Change};
 use keyward_cluster::{founding, key_services};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
@@ -22,14 +27,12 @@ use keyward_state::error::storage;
 use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{self, KEY_FILE, OpenedKeys, SealName, Seals};
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 use tokio::runtime::Handle;
 
-use super::history::LastState;
+use super::history::{HistoryOptions, LastState};
 use super::own_keys;
 use super::revocations::Revocations;
 use super::staging::Staging;
-use crate::destructions::assessment::Report;
 use crate::destructions::restore::{Plan, announced_bytes};
 use crate::format::{Manifest, Summary, Unpacked};
 
@@ -76,28 +79,29 @@ pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let copy = manifest.clone();
     let open_seal = tokio::task::spawn_blocking(move || open_backup_seal(&app, &copy, &[])).await;
     let open_seal = open_seal.map_err(Refusal::internal)??;
-    let mut body = json!({ "key_file_opens": open_seal.is_some() });
+    let mut body = RestoreCheck { key_file_opens: open_seal.is_some(), ..RestoreCheck::default() };
     if open_seal.is_none() {
         match open_by_key_service(&context.worker.app, &manifest).await {
-            Ok((name, _)) => body["key_service"] = json!(name),
-            Err(failures) if !failures.is_empty() => body["key_service_error"] = failures.join("\n").into(),
+            Ok((name, _)) => body.key_service = Some(name.as_str().to_owned()),
+            Err(failures) if !failures.is_empty() => body.key_service_error = Some(failures.join("\n")),
             Err(_) => {}
         }
     }
 
-    Ok(ApiResponse::bare(200, &body))
+    respond(&CHECK_RESTORE, &body)
 }
 
 /// Restores the backup in the request's body.
 pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
     let app = &context.worker.app;
+    let options = super::options(context, target)?;
+    let RestoreQuery { revoke_tokens, dry_run, .. } = options;
     check_target(worker, target)?;
     super::require_upload(context)?;
-    let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
 
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
-    let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
+    let unseal_later = target == Target::AnyKeys || options.unseal_later;
     let given = super::keys(context)?;
     let has_keys = !given.is_empty();
     let root_epoch = own_keys::root_epoch(worker)?;
@@ -122,8 +126,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         }
     };
 
-    let dry_run = context.params.bool("dry_run")?.unwrap_or(false);
-    let may_lose_keys = dry_run || target != Target::Uninitialised || context.params.bool("force")? == Some(true);
+    let may_lose_keys = dry_run || target != Target::Uninitialised || options.force;
     let prepare = move |app: &App, mut unpacked: Unpacked, last: LastState, open_seal: Option<BackupKeys>| {
         let has_right_keys = has_keys && open_seal.is_some();
         let root = open_seal.as_ref().map(|keys| &keys.root);
@@ -150,12 +153,13 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     };
 
     let staging = Staging::take(app).await?;
+    let history = HistoryOptions::of(options.changes, options.until.as_deref(), options.apply_revocations)?;
     let (Prepared { summary, keys, other_key_file }, mut revocations, has_right_keys) =
-        staging.receive(context, admit, prepare).await?;
+        staging.receive(context, history, admit, prepare).await?;
 
     // A backup alone shows no names, and neither does the right to restore it.
     let with_paths = has_right_keys || context.session().is_ok_and(|session| session.token.is_root());
-    let destructions = staging.destructions(context, &summary.manifest).await?;
+    let destructions = staging.destructions(context, &summary.manifest, options.apply_destructions).await?;
     let unpacked = (summary.manifest.clone(), staging.directory());
     let (mut plan, keys) = destructions.for_state(app, unpacked, keys, with_paths).await?;
     plan.revocations = revocations.pending;
@@ -167,7 +171,8 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     }
 
     if dry_run {
-        return Ok(ApiResponse::bare(200, &json!({ "destructions": plan.report, "revocations": revocations.report })));
+        let preview = Restored { destructions: plan.report, revocations: revocations.report, ..Restored::default() };
+        return respond(&RESTORE_CLUSTER, &preview);
     }
 
     // The approval is bound to the backup's manifest, so it can be checked only after the upload. An empty node has no
@@ -189,22 +194,19 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         wait_until_finished(app).await?;
     }
 
+    let mut body = Restored { destructions, revocations: revocations.report, ..Restored::default() };
     if target != Target::Uninitialised {
         // Vault's clients expect no body.
-        return Ok(match announced_bytes(context)? {
-            Some(_) => {
-                ApiResponse::bare(200, &json!({ "destructions": destructions, "revocations": revocations.report }))
-            }
-            None => ApiResponse::no_content(),
-        });
+        return match announced_bytes(context)? {
+            Some(_) => respond(&RESTORE_CLUSTER, &body),
+            None => Ok(ApiResponse::no_content()),
+        };
     }
 
-    let mut body = json!({ "cluster_id": cluster.to_uuid(), "sealed": restore.sealed, "paused": true });
-    body["destructions"] = json!(destructions);
-    body["revocations"] = json!(revocations.report);
-    if other_key_file {
-        body["new_key_file"] = json!(app.config.key_file().to_string_lossy());
-    }
+    body.cluster_id = Some(cluster.to_uuid());
+    body.sealed = Some(restore.sealed);
+    body.paused = Some(true);
+    body.new_key_file = other_key_file.then(|| app.config.key_file().to_string_lossy().into_owned());
 
     // The caller's keys have opened the backup, and with it all its data. A root token gives them no more.
     if revoke_tokens && has_right_keys {
@@ -212,10 +214,10 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         context.update_audit(|audit| audit.object = Some("root token"));
         #[expect(clippy::disallowed_methods, reason = "the caller has opened the backup's seal")]
         context.write_step(|draft| token::put_root_token(draft, &root_token, false)).await?;
-        body["root_token"] = json!(root_token.expose());
+        body.root_token = Some(Hidden::new(root_token.expose().as_str()));
     }
 
-    Ok(ApiResponse::bare(200, &body))
+    respond(&RESTORE_CLUSTER, &body)
 }
 
 /// Describes a restore to its approvers. It also replaces the policies, and the settings of approvals.
@@ -392,7 +394,7 @@ async fn install(
     (restore, plan): (Restore, Plan),
     keys: Option<OpenedKeys>,
     root_epoch: Option<u32>,
-) -> Result<(Id, Report), Refusal> {
+) -> Result<(Id, DestructionReport), Refusal> {
     let app = &context.worker.app;
     if target == Target::Uninitialised {
         founding::claim(app, founding::Founder::Operator).await?;

@@ -26,8 +26,8 @@ pub(super) struct TargetTenant {
 
 impl TargetTenant {
     /// The tenant that the request names; `None` for `default`.
-    pub(super) fn of(context: &Context<'_>) -> Result<Option<Self>, Refusal> {
-        let Some(name) = context.params.string("tenant")? else { return Ok(None) };
+    pub(super) fn of(context: &Context<'_>, name: Option<&str>) -> Result<Option<Self>, Refusal> {
+        let Some(name) = name else { return Ok(None) };
         let name = name.trim_end_matches('/');
         if name == Tenant::DEFAULT.name() {
             return Ok(None);

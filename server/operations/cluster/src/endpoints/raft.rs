@@ -181,7 +181,7 @@ async fn remove_peer(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let id = context.params.string("server_id")?.filter(|id| !id.is_empty());
     let Some(id) = id else { return Err(Refusal::malformed("no server id provided")) };
-    remove(context, number(context, &id)?).await
+    remove(context, number(context, &id)?, context.params.flag("force")?).await
 }
 
 fn milliseconds(count: u64) -> String {

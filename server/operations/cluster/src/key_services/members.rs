@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use keyward_api::seals::{Probe, ProbeWarnings};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
@@ -12,7 +13,6 @@ use keyward_model::{Id, OrderBy as _, Timestamp};
 use keyward_peers::rows;
 use keyward_state::seal::{SealName, SealRecord, Seals};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Service, is_outage};
@@ -159,12 +159,18 @@ async fn collect_proof(worker: &Worker, records: &[SealRecord], domain: Id, is_c
 ///
 /// # Errors
 /// The members cannot be read.
-pub async fn probes(worker: &Worker, name: SealName) -> Result<Value, Refusal> {
+pub async fn probes(worker: &Worker, name: SealName) -> Result<Vec<Probe>, Refusal> {
     let rendered = |Reply { name: node, answer, .. }: Reply| {
         let Answer { time, identity, error, warnings, .. } = answer.unwrap_or_default();
-        json!({ "node": node, "time": time, "identity": identity, "error": error, "warnings": warnings })
+        Probe { node: Some(node), time, identity, error, warnings: shown(warnings) }
     };
     Ok(ask_all(worker, &Question::LastProbe(name)).await?.into_iter().map(rendered).collect())
+}
+
+/// The warnings of a probe, as `sys/seals` lists them.
+pub(crate) fn shown(warnings: Warnings) -> ProbeWarnings {
+    let Warnings { expiry, key_expiry, newer_key, failure } = warnings;
+    ProbeWarnings { expiry, key_expiry, newer_key, failure }
 }
 
 /// This node's own seal; `None` if it has no record for the present root key.

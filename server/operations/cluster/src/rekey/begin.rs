@@ -111,15 +111,15 @@ fn node(context: &Context<'_>, set: Option<SealName>, members: &[(Id, String)]) 
 
 /// The passphrase becomes a record at once, so that it does not stay in memory during the ceremony.
 async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
-    let seal = NewSeal::Passphrase(new_passphrase(context)?);
+    let seal = NewSeal::Passphrase(new_passphrase(context.params.verbatim("passphrase")?.as_deref())?);
     let keys = context.keys()?;
     let barrier = Arc::clone(&context.worker.app.barrier);
     Ok(seal_keys::blocking(move || seal.wrap(&keys.root, keys.domain(), barrier.entropy())).await??.0)
 }
 
-/// The parameter `passphrase`.
-pub(crate) fn new_passphrase(context: &Context<'_>) -> Result<SecretBytes, Refusal> {
-    let text = context.params.verbatim("passphrase")?.filter(|text| !text.is_empty());
+/// Checks the parameter `passphrase`.
+pub(crate) fn new_passphrase(text: Option<&str>) -> Result<SecretBytes, Refusal> {
+    let text = text.filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Refusal::malformed("the new `passphrase` must be given"))?;
     if text.trim() != text || text.contains(['\r', '\n']) {
         return Err(Refusal::malformed(

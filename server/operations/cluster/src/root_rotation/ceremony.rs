@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use keyward_api::Hidden;
+use keyward_api::root_rotation::{RootRotation, RootRotationKey, RootRotationRequest};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::state::NodeState;
@@ -9,19 +11,12 @@ use keyward_crypto::RootKey;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_state::Barrier;
 use keyward_state::seal::{self, NewSeal, SealName, SealRecord, Seals};
-use serde_json::{Value, json};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::commit;
 use crate::ceremony::{RootCeremony, contains_share};
 use crate::rekey::state::LIFETIME_S;
 use crate::{rekey, seal_keys};
-
-/// The seals that have shares, with the parameters for their number and threshold, and the response field.
-const SHARE_SEALS: [(SealName, &str, &str, &str); 2] = [
-    (SealName::Shamir, "secret_shares", "secret_threshold", "keys"),
-    (SealName::Recovery, "recovery_shares", "recovery_threshold", "recovery_keys"),
-];
 
 /// Holds the single rotation that can be in progress.
 #[derive(Debug, Default)]
@@ -53,7 +48,6 @@ pub(super) struct Ceremony {
 #[derive(Debug)]
 struct PlannedShares {
     seal: SealName,
-    field: &'static str,
     shares: u8,
     threshold: u8,
 }
@@ -61,8 +55,8 @@ struct PlannedShares {
 /// The result of one key.
 #[derive(Default)]
 pub(super) struct Step {
-    /// New shares, by the field of the response.
-    pub(super) shares: Vec<(&'static str, Vec<SecretBytes>)>,
+    /// New shares, by their seal.
+    pub(super) shares: Vec<(SealName, Vec<SecretBytes>)>,
     /// Whether no further key is needed.
     pub(super) is_last: bool,
 }
@@ -90,13 +84,13 @@ impl NodeState for RotationCeremony {
 
 impl Ceremony {
     /// Validates the request, and checks the members and key services before any key is entered.
-    pub(super) async fn begin(context: &Context<'_>) -> Result<Self, Refusal> {
+    pub(super) async fn begin(context: &Context<'_>, request: &RootRotationRequest) -> Result<Self, Refusal> {
         let barrier = &context.worker.app.barrier;
         let term = barrier.node().settled_term();
         let seals = Seals::load(context.reader())?;
         let before = seal::records(context.reader())?;
 
-        let with = seals.chosen_or_authority(seal_keys::seal_param(context, "with")?)?;
+        let with = seals.chosen_or_authority(seal_keys::seal_named(request.with.as_deref())?)?;
         if with == SealName::Previous {
             return Err(Refusal::malformed("previous shares can only repeat the rekey that replaced them"));
         }
@@ -105,11 +99,12 @@ impl Ceremony {
         }
 
         let awaited = seals.require(with)?.clone();
-        let planned = plan_shares(context, &seals)?;
-        let skips_unavailable = context.params.bool("skip_unavailable")?.unwrap_or(false);
+        let planned = plan_shares(request, &seals)?;
+        let skips_unavailable = request.skip_unavailable;
 
         let root = Arc::new(RootKey::generate(barrier.entropy()));
-        let records = passphrase(context, &seals, &root).await?.into_iter().collect();
+        let given = request.passphrase.as_ref().map(Hidden::expose);
+        let records = passphrase(context, given, &seals, &root).await?.into_iter().collect();
 
         commit::check_ready(context.worker, &seals, &root, skips_unavailable).await?;
 
@@ -128,24 +123,25 @@ impl Ceremony {
         })
     }
 
-    pub(super) fn status(&self) -> Value {
+    pub(super) fn status(&self) -> RootRotation {
         let seal = self.awaited.name();
-        json!({
-            "started": true,
-            "nonce": self.nonce,
-            "change": self.describe(),
-            "verifying": self.is_authorised,
-            "seal": seal,
-            "key": seal.key(),
-            "progress": self.keys.len(),
-            "required": self.awaited.threshold,
-        })
+        RootRotation {
+            started: true,
+            nonce: Some(self.nonce.clone()),
+            change: Some(self.describe()),
+            verifying: Some(self.is_authorised),
+            seal: Some(seal.as_str().to_owned()),
+            key: Some(seal.key().to_owned()),
+            progress: Some(self.keys.len() as u64),
+            required: Some(self.awaited.threshold.into()),
+            ..RootRotation::default()
+        }
     }
 
     /// The description that key holders are asked to approve. A token is enough to choose all of it.
     fn describe(&self) -> String {
         let mut parts = vec!["a new root key".to_owned()];
-        for PlannedShares { seal, shares, threshold, .. } in &self.planned {
+        for PlannedShares { seal, shares, threshold } in &self.planned {
             parts.push(format!("{threshold} of {shares} new {}s", seal.key()));
         }
         if self.records.iter().any(|record| record.name() == SealName::Passphrase) {
@@ -158,15 +154,19 @@ impl Ceremony {
     }
 
     /// Adds the request's key. Keys that turn out to be wrong are dropped, and can be entered again.
-    pub(super) async fn accept_key(&mut self, context: &Context<'_>) -> Result<Step, Refusal> {
+    pub(super) async fn accept_key(
+        &mut self,
+        context: &Context<'_>,
+        entered: &RootRotationKey,
+    ) -> Result<Step, Refusal> {
         let seal = self.awaited.name();
-        if context.params.string("nonce")?.unwrap_or_default() != self.nonce {
+        if entered.nonce != self.nonce {
             return Err(Refusal::malformed(
                 "incorrect nonce supplied; `keyward operator rotate -root -status` shows the present one",
             ));
         }
 
-        let key = seal_keys::key_param(context, seal)?;
+        let key = seal_keys::entered_key(entered.key.expose(), seal)?;
         if contains_share(&self.keys, &key) {
             return Err(Refusal::malformed(format!("this {} has already been entered", seal.key())));
         }
@@ -203,18 +203,18 @@ impl Ceremony {
         &mut self,
         context: &Context<'_>,
         keys: Vec<SecretBytes>,
-    ) -> Result<Vec<(&'static str, Vec<SecretBytes>)>, Refusal> {
+    ) -> Result<Vec<(SealName, Vec<SecretBytes>)>, Refusal> {
         let app = &context.worker.app;
         rekey::verify_keys(context, &Seals::load(context.reader())?, self.awaited.name(), keys).await?;
 
         let domain = context.keys()?.domain();
         let mut records = Vec::new();
         let mut made = Vec::new();
-        for &PlannedShares { seal, field, shares, threshold } in &self.planned {
+        for &PlannedShares { seal, shares, threshold } in &self.planned {
             let (record, shares) =
                 NewSeal::Shamir { shares, threshold }.wrap(&self.root, domain, app.barrier.entropy())?;
             records.push(SealRecord { recovery: seal == SealName::Recovery, ..record });
-            made.push((field, shares));
+            made.push((seal, shares));
         }
 
         self.records.extend(records);
@@ -224,28 +224,36 @@ impl Ceremony {
 }
 
 /// The numbers of the new shares: as requested, or else as they are.
-fn plan_shares(context: &Context<'_>, seals: &Seals) -> Result<Vec<PlannedShares>, Refusal> {
-    seal_keys::reject_pgp_keys(context)?;
+fn plan_shares(request: &RootRotationRequest, seals: &Seals) -> Result<Vec<PlannedShares>, Refusal> {
+    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let mut planned = Vec::new();
-    for (seal, shares, threshold, field) in SHARE_SEALS {
-        let requested = seal_keys::share_config(context, shares, threshold)?;
+    for (seal, shares, threshold) in [
+        (SealName::Shamir, request.secret_shares, request.secret_threshold),
+        (SealName::Recovery, request.recovery_shares, request.recovery_threshold),
+    ] {
+        let requested = seal_keys::share_numbers(shares.map(signed), threshold.map(signed))?;
         if requested.is_some() || seals.has(seal) {
             let present = seals.require(seal)?;
             let (shares, threshold) = requested.unwrap_or((present.shares, present.threshold));
-            planned.push(PlannedShares { seal, field, shares, threshold });
+            planned.push(PlannedShares { seal, shares, threshold });
         }
     }
     Ok(planned)
 }
 
 /// The record of the new passphrase, if the installation has that seal.
-async fn passphrase(context: &Context<'_>, seals: &Seals, root: &Arc<RootKey>) -> Result<Option<SealRecord>, Refusal> {
-    if !seals.has(SealName::Passphrase) && context.params.string("passphrase")?.is_none() {
+async fn passphrase(
+    context: &Context<'_>,
+    given: Option<&str>,
+    seals: &Seals,
+    root: &Arc<RootKey>,
+) -> Result<Option<SealRecord>, Refusal> {
+    if !seals.has(SealName::Passphrase) && given.is_none() {
         return Ok(None);
     }
 
     seals.require(SealName::Passphrase)?;
-    let passphrase = rekey::new_passphrase(context)?;
+    let passphrase = rekey::new_passphrase(given)?;
     let app = &context.worker.app;
 
     // The comparison tells whether a guess is right, like any other attempt.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_api::status::RaftJoin;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
@@ -102,7 +103,7 @@ async fn join(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     // Scripts repeat the request. A node with data calls no address that a stranger names.
     if app.cluster.trust().is_some() {
-        return Ok(ApiResponse::bare(200, &json!({ "joined": true })));
+        return Ok(ApiResponse::bare(200, &json!(RaftJoin { joined: true, keyward_restarting: None })));
     }
     if !is_empty(app) {
         return Err(Refusal::malformed("this node is initialised: only one with an empty data directory can join"));
@@ -139,7 +140,7 @@ async fn join(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let is_restarting = *joiner.joined.borrow();
-    Ok(ApiResponse::bare(200, &json!({ "joined": outcome.is_ok(), "keyward_restarting": is_restarting })))
+    Ok(ApiResponse::bare(200, &json!(RaftJoin { joined: outcome.is_ok(), keyward_restarting: Some(is_restarting) })))
 }
 
 fn target(context: &Context<'_>) -> Result<Option<JoinTarget>, Refusal> {
