@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::iter::once;
 
+use keyward_api::route::Call;
 use keyward_api::status::{Health, SealStatus};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Method, Response};
@@ -16,6 +17,12 @@ use crate::terminal::output::{Format, cell};
 /// Reads the `data` at `path`, both decoded and as sent, for `-format=json`. `None` if the path does not exist.
 pub(crate) fn read_data<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<(T, Value)>, Error> {
     client.get(path, &[])?.map(split_data).transpose()
+}
+
+/// Calls one of Keyward's own routes, and returns its message both decoded and as sent, for `-format=json`.
+pub(crate) fn call_with_data<T: DeserializeOwned>(client: &Client, call: &Call<T>) -> Result<(T, Value), Error> {
+    let reply = client.call_for_reply(call)?;
+    Ok((reply.message, call.request.message_in(&reply.response.body).clone()))
 }
 
 /// Reads `path`. `None` for any 404, also one with a message.
