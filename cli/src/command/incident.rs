@@ -11,11 +11,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use keyward_api::Hidden;
 use keyward_api::error::Warning;
-use keyward_api::incidents::{self as api, Action, ID_PREFIX, Incident, ItemState, Page, RowKind, Step};
+use keyward_api::incidents::{self as api, Action, ID_PREFIX, Incident, IncidentQuery, ItemState, RowKind};
+use keyward_api::route::Call;
+use keyward_api::routes::incidents as routes;
 use keyward_model::text::pasted;
-use keyward_sdk::{Client, Response};
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use keyward_sdk::Client;
 
 use self::describe::Detail;
 use super::Session;
@@ -26,7 +26,6 @@ use crate::shared::responses::all_pages;
 use crate::shared::{checklist, peers, secret};
 use crate::terminal::input;
 
-const PATH: &str = "sys/incidents";
 /// The exit code if a row is open, a step was refused, or an offboarding needs a decision.
 const EXIT_OPEN: u8 = 3;
 /// The lead of a server's clock from which `doctor` fails.
@@ -221,7 +220,6 @@ pub(crate) struct Items {
 /// # Errors
 /// The server refuses the request or one of its steps, or `status` finds an open row.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
-    let because = |reason: Option<&String>| Step { reason: reason.cloned(), ..Step::default() };
     match command {
         Command::Open(arguments) => open(session, arguments.request()?, &arguments.common),
         Command::Status { all, target } => {
@@ -239,27 +237,30 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Report(arguments) => report::run(session, arguments),
         Command::List { all } => list(session, *all),
         Command::Rotate { generate, overlap, target } => {
-            let body = Step { secrets: generate.clone(), overlap: overlap.clone(), ..Step::default() };
-            let incident = step(session, target, "rotate", &body)?;
+            let body = api::Replacement { secrets: generate.clone(), overlap: overlap.clone() };
+            let incident = step(session, &routes::ROTATE_INCIDENT_SECRETS.at([&target.id], &body))?;
             // A row whose rotation did not start still offers one, unless it had to be named.
             let has_failed = incident.warnings.iter().any(|text| Warning::NotRotated.matches(text));
             exit_if(has_failed || incident.offers(Action::Rotate))
         }
-        Command::Retry(target) => check_steps(&step(session, target, "retry", &Step::default())?),
-        Command::Contain(target) => check_steps(&step(session, target, "contain", &Step::default())?),
+        Command::Retry(target) => check_steps(&step(session, &routes::RETRY_INCIDENT.at([&target.id], &()))?),
+        Command::Contain(target) => {
+            check_steps(&step(session, &routes::CONTAIN_INCIDENT.at([&target.id], &api::Comment::default()))?)
+        }
         Command::End(Items { reason, target, items }) => {
-            check_steps(&step(session, target, "end", &Step { items: items.clone(), ..because(reason.as_ref()) })?)
+            let body = api::Ending { items: items.clone(), reason: reason.clone() };
+            check_steps(&step(session, &routes::END_INCIDENT_ITEMS.at([&target.id], &body))?)
         }
         Command::Keep { successor, items: Items { reason, target, items } } => {
-            let body = Step { items: items.clone(), successor: successor.clone(), ..because(reason.as_ref()) };
-            step(session, target, "keep", &body).map(drop)
+            let body = api::HandOver { items: items.clone(), successor: successor.clone(), reason: reason.clone() };
+            step(session, &routes::KEEP_INCIDENT_ITEMS.at([&target.id], &body)).map(drop)
         }
         Command::Confirm { reason, revoked, items, all_changes, target, paths } => {
-            let mut body = Step {
+            let mut body = api::Confirmation {
                 secrets: paths.clone(),
                 items: items.clone(),
                 revoked: revoked.clone(),
-                ..because(reason.as_ref())
+                reason: reason.clone(),
             };
             if *all_changes {
                 let incident = fetch(&session.client()?.plain(), &target.id)?;
@@ -269,16 +270,17 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                     return describe::print(session, &incident, Detail::Short);
                 }
             }
-            step(session, target, "confirm", &body).map(drop)
+            step(session, &routes::CONFIRM_INCIDENT_ROWS.at([&target.id], &body)).map(drop)
         }
         Command::Lift { reason, target } => {
-            let incident = step(session, target, "lift", &because(reason.as_ref()))?;
+            let incident =
+                step(session, &routes::LIFT_INCIDENT_BLOCK.at([&target.id], &api::Comment { reason: reason.clone() }))?;
             incident.login.map_or(Ok(()), |login| describe::print_login(session, &login))
         }
         Command::Close { force, revoked, reason, target } => {
             warn_of_clock(session)?;
-            let body = Step { force: *force, revoked: revoked.clone(), ..because(reason.as_ref()) };
-            step(session, target, "close", &body).map(drop)
+            let body = api::Closing { force: *force, revoked: revoked.clone(), reason: reason.clone() };
+            step(session, &routes::CLOSE_INCIDENT.at([&target.id], &body)).map(drop)
         }
     }
 }
@@ -335,7 +337,7 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
     describe::check_field(session)?;
     let client = session.client()?.plain();
     if !common.yes {
-        let plan = send_open(session, &client, &format!("{PATH}/plan"), &request)?;
+        let plan = send_open(session, &client, &routes::PLAN_INCIDENT.with(&request))?;
         if common.plan {
             return describe::print(session, &plan, Detail::Full);
         }
@@ -348,7 +350,7 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
         confirm("the plan above will be carried out", Flag::Yes(false))?;
     }
 
-    let incident = send_open(session, &client, PATH, &request)?;
+    let incident = send_open(session, &client, &routes::OPEN_INCIDENT.with(&request))?;
     describe::print(session, &incident, Detail::Short)?;
     // With too many earlier credentials, the server only blocks, although it was asked to end them.
     if incident.summary.block_only && !request.block_only {
@@ -359,12 +361,12 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
 }
 
 /// The server refuses a leaked value until it has looked for it everywhere.
-fn send_open(session: &mut Session, client: &Client, path: &str, request: &api::Open) -> Result<Incident, CliError> {
+fn send_open(session: &mut Session, client: &Client, call: &Call<Incident>) -> Result<Incident, CliError> {
     let mut progress = Progress::default();
     loop {
-        match with_timer(session, || client.post(path, &json!(request))) {
+        match with_timer(session, || client.call(call)) {
             Err(keyward_sdk::Error::Refused(refusal)) if progress.advances(session, &refusal.errors) => {}
-            response => return decode(&response?),
+            result => return Ok(result?),
         }
     }
 }
@@ -407,9 +409,9 @@ impl Progress {
     }
 }
 
-fn step(session: &mut Session, target: &Target, name: &str, body: &Step) -> Result<Incident, CliError> {
+fn step(session: &mut Session, call: &Call<Incident>) -> Result<Incident, CliError> {
     describe::check_field(session)?;
-    let incident = decode(&session.client()?.plain().post(&format!("{PATH}/{}/{name}", target.id), &json!(body))?)?;
+    let incident = session.client()?.plain().call(call)?;
     describe::print(session, &incident, Detail::Short).map(|()| incident)
 }
 
@@ -434,9 +436,8 @@ const fn exit_if(is_unfinished: bool) -> Result<(), CliError> {
 
 fn list(session: &mut Session, all: bool) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let mut incidents = all_pages(&[], |query| {
-        let response = client.get(PATH, query)?;
-        let page: Page = decode(&response.ok_or_else(|| CliError::Unexpected("the server has no incidents".into()))?)?;
+    let mut incidents = all_pages(|after| {
+        let page = client.call(&routes::LIST_INCIDENTS.with(&IncidentQuery { after, open: false }))?;
         Ok((page.incidents, page.next))
     })?;
     incidents.retain(|incident| all || incident.closed_at.is_none());
@@ -446,12 +447,7 @@ fn list(session: &mut Session, all: bool) -> Result<(), CliError> {
 fn fetch(client: &Client, id: &str) -> Result<Incident, CliError> {
     let absent =
         || CliError::Absent(format!("there is no incident {id}"), Some("see `keyward incident list -all`".into()));
-    decode(&client.get(&format!("{PATH}/{id}"), &[])?.ok_or_else(absent)?)
-}
-
-fn decode<T: DeserializeOwned>(response: &Response) -> Result<T, CliError> {
-    keyward_api::try_decode(&response.body["data"])
-        .ok_or_else(|| CliError::Unexpected("it is no incident that this release knows".into()))
+    client.find(&routes::GET_INCIDENT.at([id], &()))?.ok_or_else(absent)
 }
 
 fn id(text: &str) -> Result<String, &'static str> {

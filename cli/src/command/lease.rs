@@ -1,13 +1,15 @@
 //! `lease`: listing, look-up, renewal and revocation of leases, and the queue of revocations.
 
 use clap::Subcommand;
+use keyward_api::leases::{QueuedLease, RevocationQueue};
+use keyward_model::text::printable;
 use keyward_sdk::{Error, Method, Refusal};
 use serde_json::{Value, json};
 
 use super::Session;
 use crate::error::CliError;
 use crate::shared::body::given;
-use crate::terminal::output::{Format, cell};
+use crate::terminal::output::Format;
 use crate::terminal::text::trim;
 
 /// The `lease` subcommands.
@@ -147,16 +149,21 @@ fn queue(session: &mut Session, limit: &str) -> Result<(), CliError> {
     }
 
     session.output.warnings(&response.body);
-    let leases = &response.body["data"]["leases"];
-    let row = |lease: &Value| {
-        let time = |name: &str| lease[name].as_str().map(|time| format!("{}Z", time.get(..19).unwrap_or(time)));
-        let ended = time("ended").unwrap_or_default();
-        let next_try = time("next_try").unwrap_or_else(|| "now".into());
-        vec![cell(&lease["lease_id"]), ended, cell(&lease["attempts"]), next_try, cell(&lease["error"])]
+    let RevocationQueue { leases, .. } = response.parse_data()?;
+    let row = |lease: &QueuedLease| {
+        let time = |time: &str| printable(&format!("{}Z", time.get(..19).unwrap_or(time)));
+        let next_try = lease.next_try.as_deref().map_or_else(|| "now".into(), time);
+        vec![
+            printable(&lease.lease_id),
+            time(&lease.ended),
+            lease.attempts.to_string(),
+            next_try,
+            printable(&lease.error),
+        ]
     };
-    let rows: Vec<_> = leases.as_array().ok_or_else(|| CliError::missing_field("leases"))?.iter().map(row).collect();
+    let rows: Vec<_> = leases.iter().map(row).collect();
     let headers = ["Lease ID", "Ended", "Attempts", "Next Try", "Cause"];
-    print_rows(session, leases, &headers, &rows, "no lease waits for its revocation")
+    print_rows(session, &json!(leases), &headers, &rows, "no lease waits for its revocation")
 }
 
 /// Prints a table, or `none` instead of an empty one.

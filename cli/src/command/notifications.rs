@@ -1,17 +1,27 @@
 //! `notifications`: the channels that hear of emergencies and approvals.
 
 use clap::{Args, Subcommand};
-use keyward_api::notifications::{ChannelStatus, Status};
+use keyward_api::Hidden;
+use keyward_api::notifications::{ChannelRequest, ChannelStatus};
+use keyward_api::routes::notifications as routes;
 use keyward_model::text::printable;
-use keyward_sdk::Client;
-use serde_json::{Value, json};
+use keyward_sdk::{Client, Reply};
+use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
 use crate::shared::flags;
-use crate::shared::webhook::{Webhook, file};
+use crate::shared::webhook::{Webhooks, file, secret_file};
 use crate::terminal::input;
 use crate::terminal::output::{duration, text_cell};
+
+const CHANNELS: Webhooks<ChannelStatus> = Webhooks {
+    noun: "channel",
+    get: routes::GET_CHANNEL,
+    rotate_key: routes::ROTATE_CHANNEL_KEY,
+    test: routes::TEST_CHANNEL,
+    delete: routes::DELETE_CHANNEL,
+};
 
 /// The `notifications` subcommands.
 #[derive(Subcommand)]
@@ -76,34 +86,33 @@ pub(crate) struct Name {
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
 
-    let response = match command {
+    let Reply { message: channel, response } = match command {
         Command::Set { name, url, payload, events, url_ca_file, signing_key_file } => {
-            let members = json!({
-                "url": url.as_deref().map(|url| read_url(session, url)).transpose()?,
-                "format": payload,
-                "events": events,
-                "ca_cert": file(url_ca_file.as_deref())?,
-                "signing_key": file(signing_key_file.as_deref())?,
-            });
-            name.at(&client).post("", members)?
+            let request = ChannelRequest {
+                url: url.as_deref().map(|url| read_url(session, url)).transpose()?,
+                format: payload.clone(),
+                events: (!events.is_empty()).then(|| events.clone()),
+                ca_cert: file(url_ca_file.as_deref())?,
+                signing_key: secret_file(signing_key_file.as_deref())?,
+            };
+            client.call_for_reply(&routes::SET_CHANNEL.at([&name.name], &request))?
         }
         Command::RotateKey { name, overlap, signing_key_file } => {
-            let members = json!({ "overlap": overlap, "signing_key": file(signing_key_file.as_deref())? });
-            name.at(&client).post("/rotate-key", members)?
+            CHANNELS.rotate_key(&client, &name.name, overlap.clone(), signing_key_file.as_deref())?
         }
-        Command::Get(name) => name.at(&client).read()?,
+        Command::Get(name) => CHANNELS.read(&client, &name.name)?,
         Command::List => return list(session, &client),
-        Command::Test(name) => return name.at(&client).test(session),
-        Command::Delete(name) => return name.at(&client).delete(session),
+        Command::Test(name) => return CHANNELS.test(session, &client, &name.name),
+        Command::Delete(name) => return CHANNELS.delete(session, &client, &name.name),
     };
-    if response["data"]["signing_key"].is_string() && response["data"]["format"] == "json" {
+    if channel.signing_key.is_some() && channel.format == "json" {
         session.output.hint("give the signing key to the receiver: it is not shown again");
     }
-    session.output.envelope(&response, &response["data"])
+    session.output.envelope(&response.body, &response.body["data"])
 }
 
 fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let status: Status = client.get_data("sys/notifications/status", &[])?.unwrap_or_default();
+    let status = client.find(&routes::GET_NOTIFICATION_STATUS.with(&()))?.unwrap_or_default();
     if status.channels.is_empty() {
         let hint = "define one: `keyward notifications set NAME -url=-`".to_owned();
         return Err(CliError::Absent("there are no notification channels".into(), Some(hint)));
@@ -123,19 +132,13 @@ fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
     session.output.rows(&json!(status.channels), &headers, status.channels.iter().map(row))
 }
 
-fn read_url(session: &mut Session, word: &str) -> Result<Value, CliError> {
+fn read_url(session: &mut Session, word: &str) -> Result<Hidden, CliError> {
     Ok(match word.strip_prefix('@') {
-        Some(file) => json!(*input::document(file)?),
-        None if word == "-" => json!(*input::secret("webhook's URL")?),
+        Some(file) => Hidden::new(input::document(file)?.as_str()),
+        None if word == "-" => Hidden::new(input::secret("webhook's URL")?.as_str()),
         None => {
             session.warn_exposed(&["-url".to_owned()], "`-url=-` reads it from standard input");
-            input::placeholder("url").map_or_else(|| json!(word), |placeholder| json!(*placeholder))
+            input::placeholder("url").map_or_else(|| Hidden::new(word), |placeholder| Hidden::new(placeholder.as_str()))
         }
     })
-}
-
-impl Name {
-    fn at<'a>(&'a self, client: &'a Client) -> Webhook<'a> {
-        Webhook { client, folder: "sys/notifications/channels", noun: "channel", name: &self.name }
-    }
 }

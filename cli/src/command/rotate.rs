@@ -17,7 +17,9 @@ mod steps;
 mod wait;
 
 use clap::{Args, Subcommand};
-use keyward_api::rotations::{LATEST, Rotation, Step};
+use keyward_api::rotations::{LATEST, Rotation, StatusQuery, Step};
+use keyward_api::route::Call;
+use keyward_api::routes::rotations::GET_ROTATION;
 use keyward_model::duration::parse_length;
 use keyward_model::secret_uri::Pointer;
 use keyward_sdk::{Client, Response};
@@ -112,8 +114,9 @@ impl Name {
             return Ok(target);
         }
 
-        match client.get(&target.resource(), &[("path", name), ("key", key)]).map_err(CliError::from) {
-            Ok(Some(response)) => Ok(Target::Id(Answer::of(response)?.rotation.id)),
+        let query = StatusQuery { path: Some(name.to_owned()), key: Some(key.to_owned()), ..StatusQuery::default() };
+        match Answer::find(&client, LATEST, &query) {
+            Ok(Some(answer)) => Ok(Target::Id(answer.rotation.id)),
             Ok(None) => Err(CliError::Absent(format!("no rotation found for `{path}`"), None)),
             // The right to report or promote does not include the status.
             Err(CliError::Refused(refusal)) if refusal.status == 403 => match pointer(&client, path) {
@@ -140,9 +143,9 @@ impl Name {
 }
 
 impl Target {
-    /// The request path of the rotation: for a secret, its newest.
-    fn resource(&self) -> String {
-        format!("rotations/{}", if let Self::Id(id) = self { id.as_str() } else { LATEST })
+    /// The rotation's name in a request path: for a secret, that of its newest.
+    fn id(&self) -> &str {
+        if let Self::Id(id) = self { id } else { LATEST }
     }
 
     /// The members `uri` and `path` of a request.
@@ -156,13 +159,10 @@ impl Target {
 
     /// Reads the rotation.
     fn fetch(&self, client: &Client) -> Result<Answer, CliError> {
-        let (name, query) = match self {
-            Self::Id(id) => (id, None),
-            Self::Uri(uri) => (uri, Some(("uri", uri.as_str()))),
-            Self::Path(path) => (path, Some(("path", path.as_str()))),
-        };
+        let (Self::Id(name) | Self::Uri(name) | Self::Path(name)) = self;
+        let (uri, path) = self.members();
         let absent = || CliError::Absent(format!("no rotation found for `{name}`"), None);
-        Answer::of(client.get(&self.resource(), query.as_slice())?.ok_or_else(absent)?)
+        Answer::find(client, self.id(), &StatusQuery { uri, path, ..StatusQuery::default() })?.ok_or_else(absent)
     }
 }
 
@@ -173,9 +173,18 @@ struct Answer {
 }
 
 impl Answer {
-    /// Unlike other responses, this one is not read leniently: a guessed state could report a step as done.
-    fn of(response: Response) -> Result<Self, CliError> {
-        let rotation = keyward_api::try_decode::<Rotation>(&response.body).filter(|rotation| !rotation.id.is_empty());
+    fn call(client: &Client, call: &Call<Rotation>) -> Result<Self, CliError> {
+        Self::of(call, client.send_encoded(&call.request)?)
+    }
+
+    fn find(client: &Client, id: &str, query: &StatusQuery) -> Result<Option<Self>, CliError> {
+        let call = GET_ROTATION.at([id], query);
+        client.find_encoded(&call.request)?.map(|response| Self::of(&call, response)).transpose()
+    }
+
+    /// An unknown state is an error, since a guessed one could report a step as done.
+    fn of(call: &Call<Rotation>, response: Response) -> Result<Self, CliError> {
+        let rotation = call.read(&response.body).ok().filter(|rotation| !rotation.id.is_empty());
         let rotation =
             rotation.ok_or_else(|| CliError::Unexpected("it is no rotation that this release knows".into()))?;
         Ok(Self { rotation, body: response.body })

@@ -1,13 +1,23 @@
 //! `rotate hook`: the hooks that rotations may call.
 
 use clap::{Args, Subcommand};
-use keyward_sdk::Client;
-use serde_json::json;
+use keyward_api::envelope::ListQuery;
+use keyward_api::hooks::{Hook, HookRequest};
+use keyward_api::routes::hooks as routes;
+use keyward_sdk::{Client, Reply};
 
 use super::seconds;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::webhook::{Webhook, file};
+use crate::shared::webhook::{Webhooks, file, secret_file};
+
+const HOOKS: Webhooks<Hook> = Webhooks {
+    noun: "hook",
+    get: routes::GET_HOOK,
+    rotate_key: routes::ROTATE_HOOK_KEY,
+    test: routes::TEST_HOOK,
+    delete: routes::DELETE_HOOK,
+};
 
 /// The `rotate hook` subcommands.
 #[derive(Subcommand)]
@@ -64,41 +74,37 @@ pub(crate) struct Name {
 pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
 
-    let response = match command {
+    let Reply { message: hook, response } = match command {
         Command::Set { name, url, secret, url_ca_file, signing_key_file } => {
-            let members = json!({
-                "url": url,
-                "secrets": secret,
-                "ca_cert": file(url_ca_file.as_deref())?,
-                "signing_key": file(signing_key_file.as_deref())?,
-            });
-            name.at(&client).post("", members)?
+            let request = HookRequest {
+                url: url.clone(),
+                secrets: (!secret.is_empty()).then(|| secret.clone()),
+                ca_cert: file(url_ca_file.as_deref())?,
+                signing_key: secret_file(signing_key_file.as_deref())?,
+            };
+            client.call_for_reply(&routes::SET_HOOK.at([&name.name], &request))?
         }
-        Command::RotateKey { name, overlap, signing_key_file } => {
-            let members = json!({ "overlap": overlap, "signing_key": file(signing_key_file.as_deref())? });
-            name.at(&client).post("/rotate-key", members)?
-        }
-        Command::Get(name) => name.at(&client).read()?,
+        Command::RotateKey { name, overlap, signing_key_file } => HOOKS.rotate_key(
+            &client,
+            &name.name,
+            overlap.map(|seconds| format!("{seconds}s")),
+            signing_key_file.as_deref(),
+        )?,
+        Command::Get(name) => HOOKS.read(&client, &name.name)?,
         Command::List => return list(session, &client),
-        Command::Test(name) => return name.at(&client).test(session),
-        Command::Delete(name) => return name.at(&client).delete(session),
+        Command::Test(name) => return HOOKS.test(session, &client, &name.name),
+        Command::Delete(name) => return HOOKS.delete(session, &client, &name.name),
     };
-    if response["data"]["signing_key"].is_string() {
+    if hook.signing_key.is_some() {
         session.output.hint("give the signing key to the receiver: it is not shown again");
     }
-    session.output.envelope(&response, &response["data"])
+    session.output.envelope(&response.body, &response.body["data"])
 }
 
 fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let names = keyward_sdk::kv::list(client, "sys/hooks")?;
+    let names = client.find(&routes::LIST_HOOKS.with(&ListQuery::default()))?.unwrap_or_default().keys;
     if names.is_empty() {
         return Err(CliError::Absent("no hooks are defined".into(), None));
     }
     session.output.names("Hooks", &names)
-}
-
-impl Name {
-    fn at<'a>(&'a self, client: &'a Client) -> Webhook<'a> {
-        Webhook { client, folder: "sys/hooks", noun: "hook", name: &self.name }
-    }
 }

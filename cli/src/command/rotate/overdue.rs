@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use keyward_api::schedules::OverduePage;
+use keyward_api::routes::rotations::LIST_OVERDUE;
+use keyward_api::schedules::OverdueQuery;
 use keyward_model::text::printable;
 use serde_json::json;
 
-use super::schedule::fetch;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses::all_pages;
@@ -39,8 +39,10 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
     let mut checked = 0;
     let mut hidden = 0;
     let mut gaps = BTreeSet::new();
-    let mut late = all_pages(&[("prefix", prefix.as_deref()), ("owner", arguments.owner.as_deref())], |query| {
-        let page: OverduePage = fetch(&client, "rotations/overdue", query)?;
+    let mut query = OverdueQuery { prefix, owner: arguments.owner.clone(), ..OverdueQuery::default() };
+    let mut late = all_pages(|after| {
+        query.after = after;
+        let page = client.call(&LIST_OVERDUE.with(&query))?;
         hidden += page.hidden;
         gaps.extend(page.gaps);
         checked += page.checked;

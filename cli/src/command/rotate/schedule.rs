@@ -1,14 +1,15 @@
 //! `rotate schedule`: the schedules of secrets and folders.
 
 use clap::{Args, Subcommand};
+use keyward_api::Nullable;
 use keyward_api::directory::short_name;
 use keyward_api::rotations::{Generator, Hooks};
-use keyward_api::schedules::{Period, Schedule, SchedulePage, ScheduleRequest, ScheduleStatus, Settings};
+use keyward_api::routes::rotations as routes;
+use keyward_api::schedules::{CanaryChange, Period, Schedule, ScheduleAddress, ScheduleQuery, ScheduleRequest};
 use keyward_model::OrderBy as _;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::seconds;
 use crate::command::Session;
@@ -17,7 +18,6 @@ use crate::shared::confirm::Force;
 use crate::shared::responses::all_pages;
 use crate::shared::secret;
 
-const PATH: &str = "rotations/schedule";
 /// The value of `-expires` that removes the date.
 const NEVER: &str = "never";
 
@@ -124,7 +124,7 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Get(name) => get(session, &client, name),
         Command::List { prefix } => list(session, &client, prefix.as_deref()),
         Command::Delete(name) => {
-            client.delete(PATH, &[("uri", &name.uri(&client)?)])?.ok_or_else(unsupported)?;
+            client.call(&routes::REMOVE_SCHEDULE.with(&ScheduleAddress { uri: name.uri(&client)? }))?;
             session.output.print_status(&format!("removed the schedule of {}", printable(&name.name)))
         }
     }
@@ -132,8 +132,8 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn set(session: &mut Session, client: &Client, arguments: &Set) -> Result<(), CliError> {
     let uri = arguments.name.uri(client)?;
-    let response = arguments.force.send(|force| client.put(PATH, &arguments.request(&uri, force)))?;
-    let schedule: Schedule = strictly(&response.body)?;
+    let schedule =
+        arguments.force.send(|force| client.call(&routes::SET_SCHEDULE.with(&arguments.request(&uri, force))))?;
     session.output.warn(&schedule.warnings);
 
     let mut lines = vec![format!("{}: {}", printable(&schedule.name()), summary(&schedule))];
@@ -146,7 +146,7 @@ fn set(session: &mut Session, client: &Client, arguments: &Set) -> Result<(), Cl
 }
 
 fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliError> {
-    let status: ScheduleStatus = fetch(client, PATH, &[("uri", &name.uri(client)?)])?;
+    let status = client.call(&routes::GET_SCHEDULE.with(&ScheduleAddress { uri: name.uri(client)? }))?;
     let mut facts = Vec::new();
     for found in status.schedule.iter().chain(&status.key_schedules) {
         facts.push(("schedule", summary(found)));
@@ -154,7 +154,7 @@ fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliErr
             "set",
             printable(&format!("on {} by {} at {}", found.name(), short_name(&found.set_by), found.set_at)),
         ));
-        session.output.warnings(&json!(found));
+        session.output.warn(&found.warnings);
     }
     if facts.is_empty() {
         facts.push(("schedule", "none".to_owned()));
@@ -175,8 +175,9 @@ fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliErr
 
 fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<(), CliError> {
     let prefix = prefix.map(|name| secret::folder_at(client, name)).transpose()?;
-    let mut schedules = all_pages(&[("prefix", prefix.as_deref())], |query| {
-        let page: SchedulePage = fetch(client, "rotations/schedules", query)?;
+    let mut schedules = all_pages(|after| {
+        let page =
+            client.call(&routes::LIST_SCHEDULES.with(&ScheduleQuery { prefix: prefix.clone(), after, limit: None }))?;
         Ok((page.schedules, page.next))
     })?;
 
@@ -203,32 +204,23 @@ impl Name {
 }
 
 impl Set {
-    fn request(&self, uri: &str, force: bool) -> Value {
-        let mut request = json!(ScheduleRequest {
-            settings: self.settings(),
-            uri: uri.to_owned(),
-            preview: false,
-            merge: !self.overwrite,
-            force,
-        });
-
-        // The types cannot tell a member that is left out, and so stays, from one that has its default.
-        let canary = self.canary.map(|seconds| json!({ "enabled": true, "min_seconds": seconds }));
-        let no_expiry = (self.expires.as_deref() == Some(NEVER)).then_some(Value::Null);
-        for (name, value) in [("paused", self.paused.map(Value::from)), ("canary", canary), ("expires", no_expiry)] {
-            if let Some(value) = value {
-                request[name] = value;
-            }
-        }
-        request
-    }
-
-    fn settings(&self) -> Settings {
+    fn request(&self, uri: &str, force: bool) -> ScheduleRequest {
         let alphabet = self.alphabet.as_deref().and_then(|name| serde_json::from_value(name.into()).ok());
         let generator = Generator { kind: None, length: self.length, alphabet, policy: self.policy.clone() };
         let hooks = Hooks { apply: self.apply_hook.clone(), revoke: self.revoke_hook.clone() };
 
-        Settings {
+        let canary =
+            |seconds| CanaryChange { enabled: Some(true), min_seconds: Some(seconds), ..CanaryChange::default() };
+        let expires = match self.expires.as_deref() {
+            None => Nullable::Absent,
+            Some(NEVER) => Nullable::Present(None),
+            Some(date) => Nullable::Present(Some(date.to_owned())),
+        };
+
+        ScheduleRequest {
+            uri: uri.to_owned(),
+            merge: !self.overwrite,
+            force,
             interval: self.interval.clone(),
             cron: self.cron.clone(),
             window: self.window.clone(),
@@ -236,29 +228,18 @@ impl Set {
             jitter: self.jitter.clone(),
             max_age: self.max_age.clone(),
             loosen: self.loosen,
-            expires: self.expires.clone(),
+            paused: self.paused,
+            expires,
+            canary: self.canary.map(canary),
             auto_promote: self.auto_promote,
             keys: self.key.clone(),
             generator: (generator != Generator::default()).then_some(generator),
             hooks: (hooks != Hooks::default()).then_some(hooks),
             overlap_seconds: self.overlap,
             destroy_after_seconds: self.destroy_after,
-            ..Settings::default()
+            ..ScheduleRequest::default()
         }
     }
-}
-
-/// Sends a `GET` with the parameters that have a value.
-pub(super) fn fetch<T: DeserializeOwned>(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<T, CliError> {
-    strictly(&client.get(path, query)?.ok_or_else(unsupported)?.body)
-}
-
-fn strictly<T: DeserializeOwned>(body: &Value) -> Result<T, CliError> {
-    keyward_api::try_decode(body).ok_or_else(|| CliError::Unexpected("this release cannot read it".into()))
-}
-
-fn unsupported() -> CliError {
-    CliError::Absent("this server has no schedules of rotations".into(), None)
 }
 
 fn summary(schedule: &Schedule) -> String {

@@ -1,9 +1,10 @@
 //! `rotate status` and `rotate list`.
 
 use clap::Args;
-use keyward_api::rotations::{Rotation, RotationPage, State};
+use keyward_api::rotations::{Rotation, RotationQuery, State};
+use keyward_api::routes::rotations::LIST_ROTATIONS;
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::start::named;
 use super::{Name, Target, describe, wait};
@@ -55,16 +56,19 @@ pub(super) fn status(session: &mut Session, name: &Name) -> Result<(), CliError>
 pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let prefix = arguments.prefix.as_deref().filter(|prefix| !trim(prefix).is_empty());
-    let prefix = prefix.map(|prefix| if prefix.contains("://") { ("prefix", prefix) } else { ("path", trim(prefix)) });
-    let state = arguments.state.map(|state| ("state", state.name()));
-    let filter = state.or((!arguments.all).then_some(("active", "true")));
+    let only_active = arguments.state.is_none() && !arguments.all;
+    let mut query = RotationQuery {
+        prefix: prefix.filter(|prefix| prefix.contains("://")).map(str::to_owned),
+        path: prefix.filter(|prefix| !prefix.contains("://")).map(|prefix| trim(prefix).to_owned()),
+        state: Vec::from_iter(arguments.state),
+        active: only_active.then_some(true),
+        ..RotationQuery::default()
+    };
 
     let mut rows = Vec::new();
-    let query: Vec<_> = [prefix, filter].into_iter().flatten().map(|(name, value)| (name, Some(value))).collect();
-    let documents = all_pages(&query, |query| {
-        let unexpected = || CliError::Unexpected("it is no list of rotations that this release knows".into());
-        let mut response = client.get("rotations", query)?.ok_or_else(unexpected)?;
-        let page: RotationPage = response.parse()?;
+    let documents = all_pages(|after| {
+        query.after = after;
+        let page = client.call(&LIST_ROTATIONS.with(&query))?;
 
         rows.extend(page.rotations.iter().map(|rotation| {
             let to = rotation.to_version.map_or_else(|| "?".to_owned(), |version| version.to_string());
@@ -73,13 +77,10 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
             let versions = format!("{} → {to}", rotation.from_version);
             vec![printable(&rotation.name()), state, versions, since, printable(&rotation.id)]
         }));
-        match response.body.get_mut("rotations").map(Value::take) {
-            Some(Value::Array(sent)) if sent.len() == page.rotations.len() => Ok((sent, page.next)),
-            _ => Err(unexpected()),
-        }
+        Ok((page.rotations, page.next))
     })?;
 
-    if rows.is_empty() && filter == Some(("active", "true")) {
+    if rows.is_empty() && only_active {
         session.output.hint("no rotation that the token may see is in progress; -all also shows those that have ended");
     }
     session.output.rows(&json!({ "rotations": documents }), &["Secret", "State", "Versions", "Since", "Id"], &rows)

@@ -2,7 +2,10 @@
 
 use clap::Args;
 use keyward_api::SecretData;
-use keyward_api::rotations::{Alphabet, Generator, Hooks, NewValue, Rotation, StartRequest, Strategy, Ticket};
+use keyward_api::rotations::{
+    Alphabet, Generator, Hooks, NewValue, Rotation, StartRequest, StatusQuery, Strategy, Ticket,
+};
+use keyward_api::routes::rotations::START_ROTATION;
 use keyward_model::secret_uri::Pointer;
 use keyward_sdk::Client;
 use serde::de::DeserializeOwned;
@@ -110,7 +113,7 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
     }
     let client = session.client()?.plain();
 
-    let mut response = client.post("rotations", &request).map_err(CliError::from);
+    let mut response = Answer::call(&client, &START_ROTATION.with(&request));
     // A secret may have `#` in its name, so `path#key` is only the second reading.
     if response.as_ref().is_err_and(may_be_misread)
         && let Some(path) = request.path.take()
@@ -121,10 +124,10 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
         if !is_given {
             request.keys.push(key.to_owned());
         }
-        response = client.post("rotations", &request).map_err(CliError::from);
+        response = Answer::call(&client, &START_ROTATION.with(&request));
     }
 
-    let mut answer = Answer::of(response?)?;
+    let mut answer = response?;
     if let Some(status) = warn_of_copies(session, &client, &answer.rotation.id) {
         answer.rotation.keys = status.keys;
         answer.rotation.concurrent = status.concurrent;
@@ -137,8 +140,7 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
 
 /// Returns the status that names the copies. The rotation has started, so a failed search is only a warning.
 fn warn_of_copies(session: &mut Session, client: &Client, id: &str) -> Option<Rotation> {
-    let response = client.get(&format!("rotations/{id}"), &[("copies", "true")]).map_err(CliError::from);
-    let status = match response.and_then(|found| found.map(Answer::of).transpose()) {
+    let status = match Answer::find(client, id, &StatusQuery { copies: true, ..StatusQuery::default() }) {
         Ok(answer) => Some(answer?.rotation),
         // The caller may not ask.
         Err(error) if may_be_misread(&error) => return None,

@@ -1,8 +1,9 @@
 //! The steps of a rotation that has started: `canary`, `report`, `promote`, `rollback`, `complete` and `abort`.
 
 use clap::Args;
-use keyward_api::rotations::{self, Rotation, State, Step, StepRequest, Usage};
-use keyward_sdk::Client;
+use keyward_api::rotations::{self, CanaryStep, FinalStep, ReportStep, Rotation, RotationStep, State, Step, Usage};
+use keyward_api::route::Call;
+use keyward_api::routes::rotations as routes;
 
 use super::wait::{self, Goal, Wait};
 use super::{Answer, Name, Target, describe, seconds};
@@ -76,33 +77,40 @@ pub(crate) struct End {
 pub(super) fn canary(session: &mut Session, arguments: &Canary) -> Result<(), CliError> {
     let Canary { name, duration, conditions, wait } = arguments;
     let canary = (duration.is_some() || conditions.is_given()).then(|| conditions.canary(*duration));
-    take(session, name, (Step::Canary, Goal::Canary), StepRequest { canary, ..wait.request() }, wait)
+    take(session, name, Goal::Canary, wait, &|target| {
+        let RotationStep { uri, path, reason, purpose } = request(target, wait);
+        routes::START_CANARY.at([target.id()], &CanaryStep { uri, path, reason, purpose, canary })
+    })
 }
 
 /// `rotate promote`.
 pub(super) fn promote(session: &mut Session, arguments: &Promote) -> Result<(), CliError> {
     let Promote { name, wait } = arguments;
-    take(session, name, (Step::Promote, Goal::Promoted), wait.request(), wait)
+    take(session, name, Goal::Promoted, wait, &|target| {
+        routes::PROMOTE_ROTATION.at([target.id()], &request(target, wait))
+    })
 }
 
 /// Takes a step that ends a rotation.
 pub(super) fn end(session: &mut Session, step: Step, arguments: &End) -> Result<(), CliError> {
     let End { name, force, wait } = arguments;
-    let goal = match step {
+    let (route, goal) = match step {
         Step::Complete if !force => return complete_when_unused(session, name, wait),
-        Step::Complete => Goal::Completed,
-        Step::Rollback => Goal::RolledBack,
-        _ => Goal::Aborted,
+        Step::Complete => (routes::COMPLETE_ROTATION, Goal::Completed),
+        Step::Rollback => (routes::ROLL_BACK_ROTATION, Goal::RolledBack),
+        _ => (routes::ABORT_ROTATION, Goal::Aborted),
     };
-    take(session, name, (step, goal), StepRequest { force: *force, ..wait.request() }, wait)
+    take(session, name, goal, wait, &|target| route.at([target.id()], &final_request(target, wait, *force)))
 }
 
 /// `rotate report`.
 pub(super) fn report(session: &mut Session, arguments: &Report) -> Result<(), CliError> {
     wait::check_field(session)?;
     let Report { name, ok, errors, purpose } = arguments;
-    let request = StepRequest { ok: *ok, errors: *errors, purpose: purpose.clone(), ..StepRequest::default() };
-    let answer = send(&session.client()?.plain(), &name.begun(session)?, Step::Report, request)?;
+    let target = name.begun(session)?;
+    let (uri, path) = target.members();
+    let request = ReportStep { uri, path, reason: None, purpose: purpose.clone(), ok: *ok, errors: *errors };
+    let answer = Answer::call(&session.client()?.plain(), &routes::REPORT_CANARY.at([target.id()], &request))?;
     session.output.warnings(&answer.body);
     let rotation = &answer.rotation;
     let mut text = describe::reports(rotation).unwrap_or_else(|| "reported".to_owned());
@@ -115,21 +123,25 @@ pub(super) fn report(session: &mut Session, arguments: &Report) -> Result<(), Cl
 fn take(
     session: &mut Session,
     name: &Name,
-    (step, goal): (Step, Goal),
-    request: StepRequest,
+    goal: Goal,
     wait: &Wait,
+    call: &dyn Fn(&Target) -> Call<Rotation>,
 ) -> Result<(), CliError> {
     wait::check_field(session)?;
     let target = name.begun(session)?;
     let client = session.client()?.plain();
-    let answer = send(&client, &target, step, request)?;
+    let answer = Answer::call(&client, &call(&target))?;
     wait::finish(session, &client, answer, goal, wait)
 }
 
-fn send(client: &Client, target: &Target, step: Step, request: StepRequest) -> Result<Answer, CliError> {
+fn request(target: &Target, wait: &Wait) -> RotationStep {
     let (uri, path) = target.members();
-    let request = StepRequest { uri, path, ..request };
-    Answer::of(client.post(&format!("{}/{}", target.resource(), step.name()), &request)?)
+    RotationStep { uri, path, reason: wait.reason.clone(), purpose: wait.purpose.clone() }
+}
+
+fn final_request(target: &Target, wait: &Wait, force: bool) -> FinalStep {
+    let RotationStep { uri, path, reason, purpose } = request(target, wait);
+    FinalStep { uri, path, reason, purpose, force }
 }
 
 /// The server refuses to complete during the overlap, and while the old version may be in use. With `-wait` this
@@ -140,7 +152,8 @@ fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Resu
     let mut target = name.begun(session)?;
     let deadline = Deadline::after(wait.seconds.unwrap_or(0).into());
     loop {
-        let refusal = match send(&client, &target, Step::Complete, wait.request()) {
+        let call = routes::COMPLETE_ROTATION.at([target.id()], &final_request(&target, wait, false));
+        let refusal = match Answer::call(&client, &call) {
             Ok(answer) => return wait::finish(session, &client, answer, Goal::Completed, wait),
             Err(CliError::Refused(refusal)) if refusal.status == 409 => CliError::Refused(refusal),
             Err(error) => return Err(error),

@@ -2,7 +2,7 @@
 //! exit code 0.
 
 use clap::Args;
-use keyward_api::rotations::{Pending, Rotation, State, StepRequest};
+use keyward_api::rotations::{Pending, Rotation, State};
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 
@@ -120,13 +120,6 @@ pub(super) fn poll(client: &Client, rotation: &Rotation) -> Result<Option<Answer
 /// Refuses an unknown `-field` before anything is changed.
 pub(super) fn check_field(session: &Session) -> Result<(), CliError> {
     session.output.check_field(&serde_json::to_value(Rotation::default()).unwrap_or_default())
-}
-
-impl Wait {
-    /// A request with the reason and the purpose.
-    pub(super) fn request(&self) -> StepRequest {
-        StepRequest { reason: self.reason.clone(), purpose: self.purpose.clone(), ..StepRequest::default() }
-    }
 }
 
 impl Goal {
