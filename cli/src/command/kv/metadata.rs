@@ -5,7 +5,8 @@ use keyward_api::directory::short_name;
 use keyward_api::error::ignored_parameters;
 use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
 use keyward_api::parse;
-use keyward_api::schedules::{RotationStatus, ScheduleStatus};
+use keyward_api::routes::rotations::GET_SCHEDULE;
+use keyward_api::schedules::{RotationStatus, ScheduleAddress};
 use keyward_model::secret_uri;
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Method};
@@ -179,8 +180,7 @@ fn rotation_status(client: &Client, location: &SecretPath) -> Option<RotationSta
     let name = location.name();
     let (mount, path) = name.split_once('/')?;
     let uri = secret_uri::of("keyward+kv2", mount, path)?;
-    let response = client.get("rotations/schedule", &[("uri", &uri)]).ok()??;
-    Some(keyward_api::try_decode::<ScheduleStatus>(&response.body)?.secret?.rotation_status)
+    Some(client.call(&GET_SCHEDULE.with(&ScheduleAddress { uri })).ok()?.secret?.rotation_status)
 }
 
 /// The display names of the users who created, deleted and destroyed a version.
