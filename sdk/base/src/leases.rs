@@ -1,8 +1,8 @@
 //! Leases of database credentials, on Keyward's native API.
 
 use keyward_api::error::Code;
-use keyward_api::leases::{IssueRequest, Lease, LeasePage, RenewRequest, RevokedLease};
-use serde_json::Map;
+use keyward_api::leases::{IssueRequest, IssuedLease, Lease, LeaseQuery, RenewRequest};
+use keyward_api::routes::leases as routes;
 
 use crate::{Client, Error};
 
@@ -11,59 +11,58 @@ impl Client {
     /// [`Client::with_grant`] first.
     ///
     /// # Errors
-    /// As [`Client::post`].
-    pub fn issue_lease(&self, request: &IssueRequest) -> Result<Lease, Error> {
-        self.plain().post("leases", request)?.parse()
+    /// As [`Client::call`].
+    pub fn issue_lease(&self, request: &IssueRequest) -> Result<IssuedLease, Error> {
+        self.plain().call(&routes::ISSUE_LEASE.with(request))
     }
 
     /// Makes a lease end `ttl_seconds` from now, or after its role's default TTL.
     ///
     /// # Errors
-    /// As [`Client::post`].
+    /// As [`Client::call`].
     pub fn renew_lease(&self, id: &str, ttl_seconds: Option<u64>) -> Result<Lease, Error> {
-        self.plain().post(&format!("leases/{id}/renew"), &RenewRequest { ttl_seconds })?.parse()
+        self.plain().call(&routes::RENEW_LEASE.at([id], &RenewRequest { ttl_seconds }))
     }
 
     /// Ends a lease. Returns whether its account is gone; if not, the server keeps trying.
     ///
     /// # Errors
-    /// As [`Client::post`].
+    /// As [`Client::call`].
     pub fn revoke_lease(&self, id: &str) -> Result<bool, Error> {
-        let response = self.plain().post(&format!("leases/{id}/revoke"), &Map::new())?;
-        Ok(response.parse::<RevokedLease>()?.state == "revoked")
+        Ok(self.plain().call(&routes::REVOKE_LEASE.at([id], &()))?.is_revoked())
     }
 
     /// Reads a lease of the caller; `None` if there is no such lease.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// As [`Client::find`].
     pub fn lease(&self, id: &str) -> Result<Option<Lease>, Error> {
-        match self.plain().get(&format!("leases/{id}"), &[]) {
+        // Without an id, the path would be that of the list.
+        if id.is_empty() {
+            return Ok(None);
+        }
+
+        match self.plain().find(&routes::GET_LEASE.at([id], &())) {
             Err(Error::Refused(refusal)) if refusal.is(Code::LEASE_NOT_FOUND) => Ok(None),
-            response => response?
-                .filter(|response| response.body.get("lease_id").is_some_and(|id| id != ""))
-                .map(|response| response.parse())
-                .transpose(),
+            result => result,
         }
     }
 
     /// Lists all leases of the caller.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// As [`Client::find`].
     pub fn leases(&self) -> Result<Vec<Lease>, Error> {
         let client = self.plain();
         let mut leases = Vec::new();
-        let mut after = None::<String>;
+        let mut query = LeaseQuery::default();
         loop {
-            let query: Vec<_> = after.iter().map(|after| ("after", after.as_str())).collect();
-            let page: LeasePage =
-                client.get("leases", &query)?.map(|response| response.parse()).transpose()?.unwrap_or_default();
+            let page = client.find(&routes::LIST_LEASES.with(&query))?.unwrap_or_default();
             leases.extend(page.leases);
-            if page.next.is_none() || page.next == after {
+            if page.next.is_none() || page.next == query.after {
                 return Ok(leases);
             }
-            after = page.next;
+            query.after = page.next;
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Reads a secret by its URI or for a purpose, which Vault's API cannot express.
 
 use keyward_api::error::Code;
-use keyward_api::leases::IssueRequest;
+use keyward_api::leases::{IssueRequest, IssuedLease};
+use keyward_api::routes::leases::ISSUE_LEASE;
 use keyward_api::sdk::{CacheGuidance, RESOLVE_HEADER};
 use keyward_model::secret_uri::{Form, Pointer, SecretUri, Selector, escape, unescape};
 use serde_json::{Value, json};
@@ -232,13 +233,14 @@ impl Reference {
     pub fn lease(&self, client: &Client, purpose: Option<&str>) -> Result<NativeRead, Error> {
         let uri = self.base_uri();
         let request = IssueRequest { uri, purpose: purpose.map(str::to_owned), ttl_seconds: None };
-        let Response { status, body } = self.client(client).post("leases", &request)?;
-        let data = value_of(&body)?;
+        let reply = self.client(client).call_for_reply(&ISSUE_LEASE.with(&request))?;
+        let IssuedLease { lease, data, .. } = reply.message;
+        let status = reply.response.status;
         let body = json!({
             "data": data,
-            "lease_id": body["vault_lease_id"],
-            "lease_duration": body["ttl_seconds"],
-            "renewable": body["renewable"],
+            "lease_id": lease.vault_lease_id,
+            "lease_duration": lease.ttl_seconds,
+            "renewable": lease.renewable,
         });
         Ok(NativeRead { response: Response { status, body }, engine: Engine::V1, version: None, has_events: false })
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_api::error::Code;
-use keyward_api::leases::IssueRequest;
+use keyward_api::leases::{Account, IssueRequest, IssuedLease, RenewRequest};
+use keyward_api::routes::leases::RENEW_LEASE;
 use keyward_model::Secret;
 use keyward_sdk::{DpopSigner, Error, Setting, Target, Trust};
 use keyward_tests::client::{Client, Response};
@@ -29,10 +30,11 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
     let plain = sdk(server, holder.token());
     let bound = sdk(server, holder.token()).with_dpop(Some(Arc::new(DpopSigner::generate().unwrap())));
     let uri = mount.uri(Issue);
-    let lease = bound
+    let IssuedLease { lease, data, .. } = bound
         .issue_lease(&IssueRequest { uri: uri.clone(), ttl_seconds: Some(90), ..IssueRequest::default() })
         .unwrap();
-    let (id, account) = (&lease.lease_id, lease.data.as_ref().unwrap());
+    let id = &lease.lease_id;
+    let account: Account = keyward_api::parse(&json!(data)).unwrap();
     database.login(&account.username, account.password.as_ref().unwrap().expose()).unwrap();
     assert!(lease.cnf.as_ref().unwrap().jkt.is_some() && lease.ttl_seconds == 90, "{lease:?}");
 
@@ -48,8 +50,9 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
         client.put("sys/leases/renew", &json!({ "lease_id": shown["vault_lease_id"] })).expect(403);
     }
     assert!(is(plain.renew_lease(id, None), Code::BINDING_DRIFT));
-    let renewed = bound.renew_lease(id, Some(300)).unwrap();
-    assert!(renewed.data.is_none() && (298..=300).contains(&renewed.ttl_seconds), "{renewed:?}");
+    let renewal = RENEW_LEASE.at([id], &RenewRequest { ttl_seconds: Some(300) });
+    let keyward_sdk::Reply { message: renewed, response } = bound.call_for_reply(&renewal).unwrap();
+    assert!(response.body.get("data").is_none() && (298..=300).contains(&renewed.ttl_seconds), "{renewed:?}");
     assert!(bound.renew_lease(id, Some(7200)).unwrap().ttl_seconds <= 3600);
     assert!(is(bound.renew_lease(id, Some(7200)), Code::LEASE_MAX_TTL));
 
