@@ -2,23 +2,21 @@
 
 use askama::Template;
 use keyward_api::Hidden;
-use keyward_api::incidents::{self as api, Action, Incident, Item, ItemState, Kind, Open, Step};
-use serde_json::json;
+use keyward_api::incidents::{self as api, Action, Incident, IncidentQuery, Item, ItemState, Kind, Open};
+use keyward_api::routes::incidents as routes;
 
 use super::manage::members::{public_connection, show_login};
 use super::manage::receipt::Receipt;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Command, Link, Time};
 
-const PATH: &str = "sys/incidents";
 /// The most rows of one table.
 const ROWS_MAX: usize = 200;
 /// The fields of the form that a plan passes on, besides the target.
 const FIELDS: [&str; 5] = ["kind", "version", "since", "successor", "reason"];
-const STEPS: [&str; 8] = ["retry", "contain", "end", "keep", "rotate", "confirm", "lift", "close"];
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get("incidents", &list),
@@ -46,8 +44,9 @@ struct Detail<'a> {
 
 async fn list(context: &Context) -> Outcome {
     let mut page = None;
-    if context.may("read", PATH).await {
-        page = Some(context.data(Call::get(PATH).query("after", context.param("after"))).await?);
+    if context.may("read", routes::LIST_INCIDENTS.declaration.path).await {
+        let query = IncidentQuery { after: context.given("after"), open: false };
+        page = Some(context.call(routes::LIST_INCIDENTS.with(&query)).await?);
     }
     let page = Page::new("Incidents", &List { page })?.command(Command::new("incident list -all"));
     Ok(page.command(Command::new("incident open").flag("principal", "NAME")).reply())
@@ -58,45 +57,58 @@ async fn page(context: &Context) -> Outcome {
     if id.is_empty() {
         return Reply::redirect(Link::to("incidents"));
     }
-    let incident: Incident = context.data(Call::get(PATH).segment(id)).await?;
+    let incident = context.call(routes::GET_INCIDENT.at([id], &())).await?;
     let noun = if incident.summary.kind == Kind::Offboarding { "Offboarding" } else { "Incident" };
     let page = Page::new(format!("{noun}: {}", incident.summary.title()), &Detail::new(incident, Vec::new()))?;
     Ok(page.below("Incidents", Link::to("incidents")).command(Command::new("incident status").arg(id)).reply())
 }
 
 async fn plan(context: &Context) -> Outcome {
-    let incident = context.data(Call::ask(PATH).path("plan").body(json!(request(context)?))).await?;
+    let incident = context.call(routes::PLAN_INCIDENT.with(&request(context)?)).await?;
     Reply::fragment(&Detail::new(incident, FIELDS.map(|name| (name, context.typed(name))).to_vec()))
 }
 
 async fn open(context: &Context) -> Outcome {
-    let incident: Incident = context.data(Call::post(PATH).body(json!(request(context)?))).await?;
+    let incident = context.call(routes::OPEN_INCIDENT.with(&request(context)?)).await?;
     Reply::redirect(Link::to("incident").with("id", &incident.summary.id))
 }
 
 async fn step(context: &Context) -> Outcome {
-    // The same boxes select the rows for every button, and `confirm` has two meanings.
-    let is_revoked = context.param("step") == "revoked";
-    let wanted = if is_revoked { "confirm" } else { context.param("step") };
-    let name = STEPS.into_iter().find(|name| *name == wanted);
-    let name = name.ok_or_else(|| Failure::invalid("An incident has no such step."))?;
-
+    let name = context.param("step");
+    let id = [context.param("id")];
+    let reason = context.given("reason");
+    // The same boxes select the rows for every button.
     let rows: Vec<_> = context.params("row").into_iter().map(str::to_owned).collect();
-    let mut body = Step {
-        reason: context.given("reason"),
-        overlap: context.given("overlap"),
-        force: context.given("force").is_some(),
-        successor: if name == "keep" { context.given("successor") } else { None },
-        ..Step::default()
-    };
-    if is_revoked {
-        body.revoked = rows;
-    } else {
-        body.items = rows;
-    }
 
-    let incident: Incident =
-        context.data(Call::post(PATH).segment(context.param("id")).path(name).body(json!(body))).await?;
+    let call = match name {
+        "retry" => routes::RETRY_INCIDENT.at(id, &()),
+        "contain" => routes::CONTAIN_INCIDENT.at(id, &api::Comment { reason }),
+        "end" => routes::END_INCIDENT_ITEMS.at(id, &api::Ending { items: rows, reason }),
+        "keep" => {
+            let request = api::HandOver { items: rows, successor: context.given("successor"), reason };
+            routes::KEEP_INCIDENT_ITEMS.at(id, &request)
+        }
+        "rotate" => {
+            let request = api::Replacement { secrets: Vec::new(), overlap: context.given("overlap") };
+            routes::ROTATE_INCIDENT_SECRETS.at(id, &request)
+        }
+        "confirm" => {
+            let request = api::Confirmation { items: rows, reason, ..api::Confirmation::default() };
+            routes::CONFIRM_INCIDENT_ROWS.at(id, &request)
+        }
+        "revoked" => {
+            let request = api::Confirmation { revoked: rows, reason, ..api::Confirmation::default() };
+            routes::CONFIRM_INCIDENT_ROWS.at(id, &request)
+        }
+        "lift" => routes::LIFT_INCIDENT_BLOCK.at(id, &api::Comment { reason }),
+        "close" => {
+            let request = api::Closing { force: context.given("force").is_some(), revoked: Vec::new(), reason };
+            routes::CLOSE_INCIDENT.at(id, &request)
+        }
+        _ => return Err(Failure::invalid("An incident has no such step.")),
+    };
+
+    let incident = context.call(call).await?;
     let page = Link::to("incident").with("id", context.param("id"));
     if name == "rotate" && incident.offers(Action::Rotate) {
         return Err(Failure::invalid(format!("Not every rotation has started: {}", incident.warnings.join("; "))));

@@ -4,12 +4,12 @@
 //! to roll back or to abort.
 
 use askama::Template;
-use keyward_api::rotations::{LATEST, Rotation, State, Step, StepRequest};
-use serde_json::json;
+use keyward_api::rotations::{FinalStep, LATEST, Rotation, RotationStep, State, StatusQuery, Step};
+use keyward_api::routes::rotations as routes;
 
 use super::lists::target;
 use super::progress;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
@@ -30,13 +30,18 @@ struct Detail<'a> {
 }
 
 pub(super) async fn page(context: &Context) -> Outcome {
-    let call = match (context.typed("id"), context.param("path")) {
+    let (id, path) = match (context.typed("id"), context.param("path")) {
         ("", "") => return Reply::redirect(Link::to("rotations")),
-        ("", path) => Call::get("rotations").path(LATEST).query("path", path),
-        (id, _) => Call::get("rotations").segment(id),
+        ("", path) => (LATEST, Some(path.to_owned())),
+        (id, _) => (id, None),
     };
-    let call = call.query("copies", context.param("copies")).query("new_copies", context.param("new_copies"));
-    let rotation: Rotation = context.decode(call).await?;
+    let query = StatusQuery {
+        path,
+        copies: context.param("copies") == "true",
+        new_copies: context.param("new_copies") == "true",
+        ..StatusQuery::default()
+    };
+    let rotation = context.call(routes::GET_ROTATION.at([id], &query)).await?;
     let steps: &[Step] = match rotation.state {
         State::Preparing => &[Step::Abort],
         State::Ready | State::Canary => &[Step::Promote, Step::Abort],
@@ -78,9 +83,15 @@ pub(super) async fn step(context: &Context) -> Outcome {
         return Err(Failure::invalid("Give a reason for not waiting."));
     }
 
-    let call = Call::post("rotations").segment(context.param("id")).path(step.name());
-    let body = json!(StepRequest { force, reason, ..StepRequest::default() });
-    let rotation: Rotation = context.decode(call.body(body)).await?;
+    let id = [context.param("id")];
+    let ending = FinalStep { force, reason: reason.clone(), ..FinalStep::default() };
+    let call = match step {
+        Step::Complete => routes::COMPLETE_ROTATION.at(id, &ending),
+        Step::Rollback => routes::ROLL_BACK_ROTATION.at(id, &ending),
+        Step::Abort => routes::ABORT_ROTATION.at(id, &ending),
+        _ => routes::PROMOTE_ROTATION.at(id, &RotationStep { reason, ..RotationStep::default() }),
+    };
+    let rotation = context.call(call).await?;
     let notice = result(&rotation, step)?;
     Ok(Reply::done(Link::to("rotation").with("id", &rotation.id), notice))
 }

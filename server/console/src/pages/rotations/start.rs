@@ -2,11 +2,11 @@
 
 use askama::Template;
 use keyward_api::Hidden;
-use keyward_api::rotations::{Canary, Hooks, NewValue, Rotation, StartRequest, State, Ticket};
-use keyward_api::schedules::ScheduleStatus;
-use serde_json::json;
+use keyward_api::rotations::{Canary, Hooks, NewValue, StartRequest, State, Ticket};
+use keyward_api::routes::rotations as routes;
+use keyward_api::schedules::ScheduleAddress;
 
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::secret::place::SecretAddress;
 use crate::reply::{Outcome, Page, Reply};
@@ -40,8 +40,8 @@ async fn usual_hooks(context: &Context, path: &str, key: &str) -> Option<Hooks> 
     if !context.may_try("read_metadata", Some(&uri)).await {
         return None;
     }
-    let call = Call::get("rotations/schedule").query("uri", format!("{uri}#{key}"));
-    context.decode::<ScheduleStatus>(call).await.ok()?.usual_hooks
+    let call = routes::GET_SCHEDULE.with(&ScheduleAddress { uri: format!("{uri}#{key}") });
+    context.call(call).await.ok()?.usual_hooks
 }
 
 pub(super) async fn start(context: &Context) -> Outcome {
@@ -70,7 +70,7 @@ pub(super) async fn start(context: &Context) -> Outcome {
         ticket: context.given("ticket").map(|id| Ticket { id }),
         ..StartRequest::default()
     };
-    let rotation: Rotation = context.decode(Call::post("rotations").body(json!(request))).await?;
+    let rotation = context.call(routes::START_ROTATION.with(&request)).await?;
 
     // The page of the rotation shows why it failed.
     let has_failed = matches!(rotation.state, State::Failed | State::RollingBack | State::RolledBack);

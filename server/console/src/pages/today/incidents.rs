@@ -1,14 +1,15 @@
 //! Incidents that nobody has closed.
 
-use keyward_api::incidents::{Kind, Page, Summary};
+use keyward_api::incidents::{IncidentQuery, Kind, Summary};
+use keyward_api::routes::incidents::LIST_INCIDENTS;
 
 use super::{Item, Part, Remark};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::view::{Link, Time};
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
-    let page: Page = context.data(Call::get("sys/incidents").query("open", true)).await?;
+    let page = context.call(LIST_INCIDENTS.with(&IncidentQuery { after: None, open: true })).await?;
     let mut part = Part::new("Incidents", Link::to("incidents"));
     part.items = page.incidents.iter().map(item).collect();
     Ok(part.if_quiet(Remark::Well("No incident is open.".to_owned())))

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use keyward_api::rotations::{Rotation, RotationPage, State};
-use keyward_api::schedules::{Deadline, OverduePage, RotationStatus};
+use keyward_api::rotations::{LATEST, Rotation, RotationQuery, State, StatusQuery};
+use keyward_api::routes::rotations as routes;
+use keyward_api::schedules::{Deadline, OverduePage, OverdueQuery, RotationStatus};
 use keyward_model::{OrderBy as _, Timestamp};
 
 use super::{ITEMS_MAX, Item, Part, Remark};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::rotations::survey_note;
 use crate::view::{Count, Link, Time};
@@ -21,8 +22,8 @@ const FAILURE_SHOWN_S: i64 = 7 * 86_400;
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     let mut part = Part::new("Rotations", Link::to("rotations"));
-    let active: RotationPage =
-        context.decode(Call::get("rotations").query("active", true).query("limit", ROWS_MAX)).await?;
+    let query = RotationQuery { active: Some(true), limit: Some(ROWS_MAX), ..RotationQuery::default() };
+    let active = context.call(routes::LIST_ROTATIONS.with(&query)).await?;
     let mut rotations = failed(context).await?;
     rotations.extend(active.rotations);
     part.items = rotations.iter().filter_map(of_rotation).collect();
@@ -47,8 +48,8 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
 
 /// The newest recent failures that no other rotation has followed.
 async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
-    let call = Call::get("rotations").query("state", State::Failed.name()).query("limit", ROWS_MAX);
-    let mut recent = context.decode::<RotationPage>(call).await?.rotations;
+    let query = RotationQuery { state: vec![State::Failed], limit: Some(ROWS_MAX), ..RotationQuery::default() };
+    let mut recent = context.call(routes::LIST_ROTATIONS.with(&query)).await?.rotations;
     let oldest = context.now().seconds() - FAILURE_SHOWN_S;
     let mut paths = BTreeSet::new();
     recent.retain(|rotation| {
@@ -59,9 +60,10 @@ async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
     let mut failed = Vec::new();
     for (number, rotation) in recent.into_iter().enumerate() {
         // A failure stays in the list unless it is known to be superseded.
-        let latest = Call::get("rotations/latest").query("path", &rotation.path);
-        let is_superseded = number < 2 * ITEMS_MAX
-            && context.decode::<Rotation>(latest).await.is_ok_and(|latest| latest.id != rotation.id);
+        let query = StatusQuery { path: Some(rotation.path.clone()), ..StatusQuery::default() };
+        let latest = routes::GET_ROTATION.at([LATEST], &query);
+        let is_superseded =
+            number < 2 * ITEMS_MAX && context.call(latest).await.is_ok_and(|latest| latest.id != rotation.id);
         if !is_superseded {
             failed.push(rotation);
         }
@@ -74,8 +76,9 @@ async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
 async fn overdue(context: &Context) -> Result<OverduePage, Failure> {
     let mut all = OverduePage::default();
     for _ in 0..OVERDUE_PAGES_MAX {
-        let call = Call::get("rotations/overdue").query("quick", true).query("limit", ROWS_MAX);
-        let page: OverduePage = context.decode(call.query("after", all.next.as_deref().unwrap_or_default())).await?;
+        let query =
+            OverdueQuery { quick: true, limit: Some(ROWS_MAX), after: all.next.take(), ..OverdueQuery::default() };
+        let page = context.call(routes::LIST_OVERDUE.with(&query)).await?;
 
         all.overdue.extend(page.overdue);
         all.checked += page.checked;
