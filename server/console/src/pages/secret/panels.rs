@@ -7,7 +7,10 @@ use keyward_api::egress::{Rule, RuleList, RuleStatus};
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::readers::{SecretReaders, VersionReader};
 use keyward_api::rotations::Rotation;
+use keyward_api::rotations::{LATEST, StatusQuery};
 use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
+use keyward_api::routes::rotations::{GET_ROTATION, GET_SCHEDULE};
+use keyward_api::schedules::ScheduleAddress;
 use keyward_api::schedules::{Deadline, RotationStatus, Schedule, ScheduleStatus};
 use serde_json::json;
 
@@ -125,11 +128,10 @@ pub(super) async fn rotation(context: &Context) -> Outcome {
         return note;
     }
 
-    let latest = optional(context.decode(Call::get("rotations/latest").query("path", &place.path)).await)?;
+    let query = StatusQuery { path: Some(place.path.clone()), ..StatusQuery::default() };
+    let latest = optional(context.call(GET_ROTATION.at([LATEST], &query)).await)?;
     let status: Option<ScheduleStatus> = match place.uri() {
-        Some(uri) if place.has_history() => {
-            optional(context.decode(Call::get("rotations/schedule").query("uri", uri)).await)?
-        }
+        Some(uri) if place.has_history() => optional(context.call(GET_SCHEDULE.with(&ScheduleAddress { uri })).await)?,
         _ => None,
     };
     let ScheduleStatus { schedule, key_schedules, secret: deadline, .. } = status.unwrap_or_default();
