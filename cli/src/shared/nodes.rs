@@ -26,10 +26,10 @@ pub(crate) fn warn_of_problems(session: &mut Session, data: &Members) {
 fn problem(member: &api::Member) -> Option<String> {
     let name = cell_or_dash(member.name.as_ref().or(member.raft_id.as_ref()));
     match (&member.no_vote_reason, &member.link_error) {
-        _ if member.missed_ca_rotation => Some(format!(
+        _ if member.has_missed_ca_rotation() => Some(format!(
             "{name} missed a rotation of the node CA and cannot connect: `keyward operator join-token -replace={name}`"
         )),
-        _ if member.sealed == Some(true) => Some(format!("{name} is sealed: `keyward status` there says why")),
+        _ if member.is_sealed() => Some(format!("{name} is sealed: `keyward status` there says why")),
         (Some(reason), _) => Some(format!("{name} does not vote yet: {reason}")),
         (None, Some(error)) => Some(format!("{name} is unreachable: {error}")),
         (None, None) => {
@@ -112,34 +112,49 @@ fn role(data: &Members, member: &api::Member) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn rows_have_a_cell_for_every_header() {
-        let data = json!({"members": [
-            {"id": "a", "raft_id": "1", "name": "one", "role": "voter", "leader": true, "lag": 0,
-             "candidacy": "willing",
-             "last_heard_ms": null, "node_address": "h:1", "api_address": "https://h:2", "certificate_until": "t"},
-            {"id": null, "raft_id": "2", "name": null, "role": "leaving", "leader": false, "lag": null,
-             "round_trip_ms": 80.4, "link_error": "refused",
-             "last_heard_ms": 12, "node_address": "h:3", "api_address": null, "certificate_until": null},
-        ]});
-        let rows = rows(&keyward_api::parse(&data).unwrap());
+        let text = |text: &str| Some(text.to_owned());
+        let one = api::Member {
+            id: text("a"),
+            raft_id: text("1"),
+            name: text("one"),
+            role: text("voter"),
+            leader: true,
+            lag: Some(0),
+            candidacy: text("willing"),
+            node_address: text("h:1"),
+            api_address: text("https://h:2"),
+            certificate_until: text("t"),
+            ..Default::default()
+        };
+        let two = api::Member {
+            raft_id: text("2"),
+            role: text("leaving"),
+            round_trip_ms: Some(80.4),
+            link_error: text("refused"),
+            last_heard_ms: Some(12),
+            node_address: text("h:3"),
+            ..Default::default()
+        };
+        let members = Members { members: vec![one, two], ..Members::default() };
+
+        let rows = rows(&members);
         assert!(rows.iter().all(|row| row.len() == HEADERS.len()));
         assert_eq!(rows[0][..7], ["a", "one", "voter", "*", "yes", "0", "answers here"]);
         assert_eq!(rows[1][..7], ["2", "-", "leaving", "", "-", "-", "12 ms ago"]);
         assert_eq!([rows[0].last().unwrap(), rows[1].last().unwrap()], ["-", "80 ms"]);
-        let members: Members = keyward_api::parse(&data).unwrap();
         assert_eq!(Vec::from_iter(members.members.iter().filter_map(problem)), ["2 is unreachable: refused"]);
     }
 
     #[test]
     fn only_a_full_disk_has_no_space() {
         for (condition, cell) in [("disk_full", "no space"), ("damaged", "reluctant"), ("audit_stopped", "reluctant")] {
-            let member = json!({"role": "voter", "leader": false, "candidacy": "reluctant", "conditions": [condition]});
-            assert_eq!(rows(&keyward_api::parse(&json!({"members": [member]})).unwrap())[0][4], cell);
+            let candidacy = Some("reluctant".to_owned());
+            let member = api::Member { candidacy, conditions: vec![condition.to_owned()], ..Default::default() };
+            assert_eq!(rows(&Members { members: vec![member], ..Members::default() })[0][4], cell);
         }
     }
 }

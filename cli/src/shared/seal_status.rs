@@ -3,26 +3,35 @@
 pub(crate) mod backups;
 
 use keyward_api::backup::BackupStatus;
-use keyward_api::cluster::Members;
+use keyward_api::cluster::{Formats, Members};
 use keyward_api::health::Condition;
 use keyward_api::parse;
 use keyward_api::status::{LeaderStatus, SealStatus};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::error::CliError;
 use crate::session::Session;
 use crate::terminal::cells::number;
 use crate::terminal::output::Output;
 
-/// Writes a seal status; `leader` may be null.
+/// The facts that an unsealed node has about its cluster, as far as the caller may read them.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    pub(crate) leader: LeaderStatus,
+    pub(crate) members: Option<Members>,
+    pub(crate) backups: Option<BackupStatus>,
+    /// All of them as the server sent them, for programs.
+    pub(crate) document: Map<String, Value>,
+}
+
+/// Writes a seal status.
 ///
 /// # Errors
 /// The output cannot be written, or the requested field does not exist.
-pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Result<(), CliError> {
+pub(crate) fn show(session: &mut Session, status: &Value, cluster: &Cluster) -> Result<(), CliError> {
     let mut document = status.clone();
     let seal: SealStatus = parse(status)?;
-    let ha: LeaderStatus = parse(leader)?;
-    let cluster: Members = parse(leader)?;
+    let ha = &cluster.leader;
 
     let mut rows = Vec::new();
     let mut row = |label: &str, value: Value| {
@@ -68,7 +77,7 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Cluster Name", json!(seal.cluster_name));
     row("Cluster ID", json!(seal.cluster_id));
     row("HA Enabled", json!(ha.ha_enabled));
-    row("HA Mode", json!(mode(&ha)));
+    row("HA Mode", json!(mode(ha)));
     row("Read Replica", json!(seal.keyward_region.as_ref().map(|_| true)));
     row("Region", json!(seal.keyward_region));
     row("Active Node Address", json!(ha.leader_address));
@@ -76,23 +85,24 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
         row("Active Node Address", json!("none known"));
     }
 
-    row("Term", json!(cluster.term));
-    let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
-    if voters > 1 {
-        row("Can Be Lost", json!(cluster.can_be_lost.map(|count| format!("{count} of {voters} nodes"))));
-        row("Leader Timeout", json!(cluster.leader_timeout_ms.map(|ms| format!("{ms} ms"))));
+    if let Some(cluster) = &cluster.members {
+        row("Term", json!(cluster.term));
+        let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
+        if voters > 1 {
+            row("Can Be Lost", json!(cluster.can_be_lost.map(|count| format!("{count} of {voters} nodes"))));
+            row("Leader Timeout", json!(cluster.leader_timeout_ms.map(|ms| format!("{ms} ms"))));
+        }
+
+        let disk_left_s = cluster.members.iter().filter_map(|member| member.disk_left_s).min();
+        row("Disk Full In", json!(disk_left_s.map(|left_s| format!("about {}", keyward_doctor::text::span(left_s)))));
     }
 
-    let disk_left_s = cluster.members.iter().filter_map(|member| member.disk_left_s).min();
-    row("Disk Full In", json!(disk_left_s.map(|left_s| format!("about {}", keyward_doctor::text::span(left_s)))));
-
-    let backups: Option<BackupStatus> = parse(&leader["backups"])?;
-    for (label, text) in backups.iter().flat_map(|backups| backups::rows(backups, seal.paused == Some(true))) {
+    for (label, text) in cluster.backups.iter().flat_map(|backups| backups::rows(backups, seal.paused == Some(true))) {
         row(label, json!(text));
     }
 
-    if let (Some(document), Some(leader)) = (document.as_object_mut(), leader.as_object()) {
-        document.extend(leader.iter().map(|(name, value)| (name.clone(), value.clone())));
+    if let Some(document) = document.as_object_mut() {
+        document.extend(cluster.document.clone());
     }
     session.output.rows(&document, &["Key", "Value"], &rows)
 }
@@ -111,10 +121,8 @@ pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, 
 
 /// Prints a hint if every member supports a newer format than the one in use.
 pub(crate) fn hint_at_upgrade(output: &mut Output, data: &Members) {
-    if let Some(formats) = &data.formats
-        && let (Some(in_use), Some(known)) = (formats.in_use, formats.known_by_all)
-        && in_use < known
-    {
+    let Formats { in_use, known_by_all: known } = data.formats;
+    if in_use < known {
         output.hint(&format!(
             "every node knows format {known} of the data, but format {in_use} is in use: a node can still go back to an older release\n\
              `keyward operator formats -upgrade` ends that"

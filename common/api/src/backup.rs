@@ -24,7 +24,7 @@ pub struct BackupStatusQuery {
 }
 
 /// The schedule, the last backup and the last rehearsal.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BackupStatus {
     /// The schedule, if one is configured.
@@ -90,7 +90,7 @@ pub enum VerdictState {
 }
 
 /// The state of the continuous backup.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ContinuousBackupStatus))]
 pub struct ChangesStatus {
     /// The loss of all nodes would now cost the writes of up to this many seconds; 0 if all are stored.
@@ -107,7 +107,7 @@ impl ChangesStatus {
 }
 
 /// The backup schedule, as the leader has it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupSchedule))]
 pub struct Schedule {
     /// The directory or S3 URL.
@@ -124,7 +124,7 @@ pub struct Schedule {
 }
 
 /// A successful backup. A manual one counts once it is sent, whether or not the client kept it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LastBackup {
     /// Its start.
@@ -147,7 +147,7 @@ pub struct LastBackup {
 }
 
 /// The failed attempts since the last scheduled backup.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BackupFailure))]
 pub struct Failure {
     /// The end of the last one.
@@ -162,7 +162,7 @@ pub struct Failure {
 }
 
 /// The result of a restore rehearsal.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Rehearsal {
     /// Whether it succeeded.

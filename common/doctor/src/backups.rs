@@ -40,12 +40,12 @@ pub(crate) fn check(status: &BackupStatus, seals: &[String], report: &mut Report
 }
 
 fn backup(status: &BackupStatus, report: &mut Report) {
-    let age_s = status.last_backup.as_ref().and_then(|last| last.age_s);
+    let age_s = status.last_backup.as_ref().map(|last| last.age_s);
     let what = age_s.map_or("no backup was made".to_owned(), |age_s| format!("the last backup is {} old", span(age_s)));
     let keys = status.last_backup.as_ref().map(|last| last.opened_by.join(" or ")).unwrap_or_default();
     let what = if keys.is_empty() { what } else { format!("{what} (opened by {keys})") };
     let why = "data that is not backed up is lost with the data directories";
-    let destination = status.schedule.as_ref().and_then(|schedule| schedule.destination.as_deref());
+    let destination = status.schedule.as_ref().map(|schedule| schedule.destination.as_str());
     let fix = match destination {
         Some(destination) => {
             format!("keyward operator backup FILE    # now; then check that the leader can write to {destination}")
@@ -60,7 +60,7 @@ fn backup(status: &BackupStatus, report: &mut Report) {
     };
     let reason = status.verdict.as_ref().and_then(|verdict| verdict.reason.as_deref()).unwrap_or_default();
 
-    if let Some(error) = status.failure.as_ref().and_then(|failure| failure.error.as_deref()) {
+    if let Some(error) = status.failure.as_ref().map(|failure| &failure.error) {
         let what = format!("scheduled backups fail, and {what}: {}", error.lines().next().unwrap_or_default());
         report.fail(Check::Backups, &what, why, &fix).see(SCHEDULE_PAGE);
     } else if status.overdue {
@@ -105,11 +105,12 @@ fn rehearsal(status: &BackupStatus, seals: &[String], report: &mut Report) {
     let source = if status.schedule.is_none() { " BACKUP" } else { "" };
     let fix = &format!("keyward operator rehearse{key_flag}{source}");
 
-    let Some((last, age_s)) = status.last_rehearsal.as_ref().and_then(|last| Some((last, last.age_s?))) else {
+    let Some(last) = &status.last_rehearsal else {
         report.warn(Check::Rehearsal, "no restore was rehearsed", why, fix).see(REHEARSAL_PAGE);
         return;
     };
 
+    let age_s = last.age_s;
     let key = last.opened_by.as_ref().map(|key| format!(" with {key}")).unwrap_or_default();
     let what = format!("the last rehearsal succeeded {} ago{key}", span(age_s));
     if !last.ok {

@@ -311,7 +311,7 @@ fn replica(survey: &Survey, member: &Member, report: &mut Report) {
     let replace = format!("keyward operator join-token -replace={name}");
     let node = survey.nodes.iter().find(|node| node.name.as_ref() == Some(&name));
     let is_checked = node.is_some_and(Node::is_reachable);
-    let finding = if member.missed_ca_rotation {
+    let finding = if member.has_missed_ca_rotation() {
         let what = format!("{role}, missed a rotation of the node CA");
         report.fail(Check::Peers, &what, "it cannot connect again", &replace).see("docs/operate/replicas.md")
     } else if !is_connected(member) {
@@ -321,7 +321,7 @@ fn replica(survey: &Survey, member: &Member, report: &mut Report) {
         let why = "if it runs, it serves old data until replica.stale_max_s, and then none";
         let fix = format!("{LOG}    # on {name}\n{replace}    # if its machine or disk is lost");
         report.warn(Check::Peers, &what, why, &fix).see("docs/operate/replicas.md")
-    } else if member.sealed == Some(true) && !is_checked {
+    } else if member.is_sealed() && !is_checked {
         let fix = format!("keyward status    # on {name}");
         report
             .fail(Check::Seal, &format!("{role}, sealed"), "its clients get 503", &fix)

@@ -181,7 +181,7 @@ pub(crate) fn key_service_warnings(seal: &SealInfo, rekey: &str, report: &mut Re
     }
 
     if let Some((probe, newer)) = seal.probes.iter().find_map(|it| Some((it, it.warnings.newer_key.as_ref()?))) {
-        let what = format!("its seal uses the outdated key version {}", seal.key.as_deref().unwrap_or_default());
+        let what = format!("its seal uses the outdated key version {}", seal.key.get().map_or("", String::as_str));
         let why = format!("the newest is {newer}, and the service stops unsealing once the old one is retired");
         report
             .warn(Check::Seal, &what, &why, rekey)

@@ -1,5 +1,7 @@
 //! Tests of thresholds and of states that take days to reach. The integration tests cover real clusters.
 
+use keyward_api::backup::{self, BackupStatus};
+use keyward_api::cluster::{Member, Members};
 use keyward_api::error::Codes;
 use serde_json::{Value, json};
 
@@ -9,6 +11,31 @@ use super::survey::{Node, Survey};
 
 fn decode<T: serde::de::DeserializeOwned>(body: &Value) -> T {
     keyward_api::parse(body).unwrap()
+}
+
+/// Completes a part of a response with the other fields of `whole`.
+fn complete(part: &mut Value, whole: &impl serde::Serialize) {
+    let Some(part) = part.as_object_mut() else { return };
+    for (name, value) in json!(whole).as_object().unwrap() {
+        part.entry(name).or_insert_with(|| value.clone());
+    }
+}
+
+fn decode_members(part: &Value) -> Members {
+    let mut body = part.clone();
+    complete(&mut body, &Members::default());
+    body["members"].as_array_mut().unwrap().iter_mut().for_each(|member| complete(member, &Member::default()));
+    decode(&body)
+}
+
+fn decode_backups(part: &Value) -> Option<BackupStatus> {
+    let mut body = part.as_object().map(|_| part.clone())?;
+    complete(&mut body, &BackupStatus::default());
+    complete(&mut body["schedule"], &backup::Schedule::default());
+    complete(&mut body["last_backup"], &backup::LastBackup::default());
+    complete(&mut body["failure"], &backup::Failure::default());
+    complete(&mut body["last_rehearsal"], &backup::Rehearsal::default());
+    decode(&body)
 }
 
 fn verdict(survey: &Survey, check: Check) -> Status {
@@ -33,7 +60,8 @@ fn a_key_service_that_will_stop_working_is_a_warning() {
         ("seals", json!({"failure": "expired"})),
         ("replica_seals", json!({"newer_key": "t/k:v2"})),
     ] {
-        let seals = decode(&json!({"seals": [], list: [{"name": "transit", "probes": [{"warnings": warnings}]}]}));
+        let seal = json!({"name": "transit", "probes": [{"warnings": warnings}]});
+        let seals = decode(&json!({"seals": [], "pending_key_files": [], list: [seal]}));
         assert_eq!(verdict(&Survey { seals, ..with_node(Node::default()) }, Check::Seal), Status::Warn);
     }
 }
@@ -219,7 +247,7 @@ fn backups_and_rehearsals_age() {
         (json!({"overdue": false, "last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
         (json!({"overdue": false, "last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
     ] {
-        let survey = Survey { backups: decode(&backups), ..Survey::default() };
+        let survey = Survey { backups: decode_backups(&backups), ..Survey::default() };
         assert_eq!(verdict(&survey, check), status, "{backups}");
     }
 }
@@ -228,7 +256,7 @@ fn backups_and_rehearsals_age() {
 fn a_member_far_behind_is_a_warning() {
     for (lag, status) in [(10_000, Status::Ok), (10_001, Status::Warn)] {
         let cluster = json!({"leader": "1", "members": [{"role": "voter", "candidacy": "willing", "lag": lag}]});
-        assert_eq!(verdict(&Survey { cluster: decode(&cluster), ..Survey::default() }, Check::Lag), status);
+        assert_eq!(verdict(&Survey { cluster: decode_members(&cluster), ..Survey::default() }, Check::Lag), status);
     }
 }
 
@@ -237,7 +265,7 @@ fn a_leader_timeout_of_few_round_trips_is_a_warning() {
     for (timeout_ms, status) in [(2400, Status::Ok), (500, Status::Warn)] {
         let members = json!([{"role": "voter", "candidacy": "willing", "round_trip_ms": 300.5}]);
         let cluster = json!({"leader": "1", "leader_timeout_ms": timeout_ms, "members": members});
-        assert_eq!(verdict(&Survey { cluster: decode(&cluster), ..Survey::default() }, Check::Peers), status);
+        assert_eq!(verdict(&Survey { cluster: decode_members(&cluster), ..Survey::default() }, Check::Peers), status);
     }
 }
 
@@ -275,7 +303,7 @@ fn audit_sinks_and_traces() {
 fn a_node_that_surveys_itself_judges_the_others_by_the_member_list() {
     let member = |name, version| json!({"name": name, "role": "voter", "candidacy": "willing", "version": version});
     let cluster = json!({"can_be_lost": 1, "members": [member("a", "1"), member("b", "1"), member("c", "2")]});
-    let mut survey = Survey { cluster: decode(&cluster), ..with_node(Node::default()) };
+    let mut survey = Survey { cluster: decode_members(&cluster), ..with_node(Node::default()) };
     assert_eq!(verdict(&survey, Check::Peers), Status::Warn);
     survey.is_from_within = true;
     assert_eq!(verdict(&survey, Check::Peers), Status::Ok);
@@ -286,7 +314,7 @@ fn a_node_that_surveys_itself_judges_the_others_by_the_member_list() {
 #[test]
 fn a_check_that_ran_is_not_also_skipped() {
     let mut report = Report::default();
-    super::check(&Survey { backups: decode(&json!({"overdue": false})), ..Survey::default() }, &mut report);
+    super::check(&Survey { backups: decode_backups(&json!({"overdue": false})), ..Survey::default() }, &mut report);
     assert!(report.has(Check::Backups));
     assert!(!report.findings.iter().any(|finding| finding.status == Status::Skipped && report.has(finding.check)));
 }
@@ -301,7 +329,7 @@ fn a_replica_that_is_away_is_a_warning_unless_it_cannot_return() {
         let mut replica = state.clone();
         (replica["name"], replica["role"], replica["region"]) = (json!("far"), json!("replica"), json!("eu"));
         let members = json!([{"name": "one", "role": "voter", "leader": true}, replica]);
-        let cluster = decode(&json!({"members": members, "leader": "1", "leader_timeout_ms": 500}));
+        let cluster = decode_members(&json!({"members": members, "leader": "1", "leader_timeout_ms": 500}));
         let survey = Survey { cluster, is_from_within: true, ..with_node(Node::default()) };
         assert_eq!(verdict(&survey, Check::Peers), status, "{state}");
     }
@@ -311,7 +339,8 @@ fn a_replica_that_is_away_is_a_warning_unless_it_cannot_return() {
 fn a_replica_that_is_cut_off_gives_no_advice_about_voters() {
     let members = json!([{"name": "one", "role": "voter"}, {"name": "far", "role": "replica", "region": "eu"}]);
     let node = Node { seal: decode(&json!({"sealed": false, "keyward_region": "eu"})), ..Node::default() };
-    let survey = Survey { cluster: decode(&json!({"members": members})), nodes: vec![node], ..Survey::default() };
+    let survey =
+        Survey { cluster: decode_members(&json!({"members": members})), nodes: vec![node], ..Survey::default() };
     assert_eq!(verdict(&survey, Check::Leader), Status::Fail);
     assert_eq!(verdict(&survey, Check::Peers), Status::Skipped);
 }
@@ -360,7 +389,7 @@ fn every_condition_is_reported_once() {
     for condition in Condition::OF_NODE.iter().chain(Condition::OF_MEMBER) {
         let names = [condition.name(), "of_a_later_release"];
         let seal = decode(&json!({"keyward_conditions": names}));
-        let cluster = decode(&json!({"members": [{"name": "a", "conditions": names}, {"name": "b"}]}));
+        let cluster = decode_members(&json!({"members": [{"name": "a", "conditions": names}, {"name": "b"}]}));
         let nodes = vec![Node { name: Some("a".into()), seal, ..Node::default() }];
         let mut report = Report::default();
         super::conditions::check(&Survey { nodes, cluster, ..Survey::default() }, &mut report);
@@ -371,7 +400,7 @@ fn every_condition_is_reported_once() {
 #[test]
 fn new_keys_need_a_new_backup_and_rehearsal() {
     for (is_old, status) in [(false, Status::Ok), (true, Status::Warn)] {
-        let backups = decode(&json!({
+        let backups = decode_backups(&json!({
             "overdue": false,
             "verdict": {"state": "ok"},
             "last_backup": {"age_s": 1, "needs_old_keys": is_old},
@@ -385,7 +414,7 @@ fn new_keys_need_a_new_backup_and_rehearsal() {
 #[test]
 fn a_rehearsal_does_not_silence_the_verdict() {
     for (state, status) in [("ok", Status::Ok), ("unverified", Status::Warn), ("failed", Status::Fail)] {
-        let backups = decode(&json!({
+        let backups = decode_backups(&json!({
             "overdue": false,
             "last_backup": {"age_s": 1},
             "last_rehearsal": {"age_s": 1, "ok": true},
@@ -397,6 +426,7 @@ fn a_rehearsal_does_not_silence_the_verdict() {
 
 #[test]
 fn a_rehearsal_with_another_key_is_distrusted() {
-    let backups = decode(&json!({"overdue": false, "last_rehearsal": {"age_s": 1, "ok": true, "key_in_doubt": true}}));
+    let backups =
+        decode_backups(&json!({"overdue": false, "last_rehearsal": {"age_s": 1, "ok": true, "key_in_doubt": true}}));
     assert_eq!(verdict(&Survey { backups, ..Survey::default() }, Check::Rehearsal), Status::Warn);
 }

@@ -1,5 +1,8 @@
 //! The sections of the console, and which of them a person can use.
 
+use keyward_api::routes::backups::GET_BACKUP_STATUS;
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+
 use crate::call::Call;
 use crate::context::Context;
 use crate::pages::has_engine;
@@ -130,13 +133,16 @@ const SEE_MOUNTS: Right = ("read", "sys/mounts");
 const SEE_RULES: Right = ("read", "sys/authz/policies");
 const SEE_PEOPLE: Right = ("read", "sys/directory/search");
 
+const SEE_MEMBERS: Right = ("read", LIST_CLUSTER_MEMBERS.declaration.path);
+const SEE_SEALS: Right = ("read", LIST_SEALS.declaration.path);
+
 const CLUSTER: Section = Section {
     label: "Cluster",
     group: "Operations",
     icon: "M2 3h12v4H2zM2 9h12v4H2zM4.5 5h.5M4.5 11h.5",
     tabs: &[
-        tab("Members", "cluster", &[("read", "sys/cluster/members"), ("read", "sys/seals"), ("read", "sys/metrics")]),
-        tab("Backups", "backups", &[("read", "sys/backups/status")]),
+        tab("Members", "cluster", &[SEE_MEMBERS, SEE_SEALS, ("read", "sys/metrics")]),
+        tab("Backups", "backups", &[("read", GET_BACKUP_STATUS.declaration.path)]),
         tab("Mounts and stores", "mounts", &[SEE_MOUNTS]),
         tab("Tenants", "tenants", &[("list", "sys/tenants/")]),
     ],

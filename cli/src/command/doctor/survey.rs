@@ -1,7 +1,11 @@
 //! Collects the status of all nodes. A failed request does not stop the others.
 
+use keyward_api::backup::BackupStatusQuery;
 use keyward_api::cluster::Member;
 use keyward_api::error::{Code, Codes};
+use keyward_api::route::Call;
+use keyward_api::routes::backups::GET_BACKUP_STATUS;
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
 use keyward_sdk::{Client, Fault, Target, Trust};
@@ -29,7 +33,7 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
     };
     let source = if entry.is_unsealed() && entry.metrics.is_some() { None } else { leader() };
     if has_token && let Some(source) = source.as_ref().or(entry.is_unsealed().then_some(client)) {
-        survey.cluster = data(&mut survey, source, "sys/cluster/members").unwrap_or_default();
+        survey.cluster = message(&mut survey, source, &LIST_CLUSTER_MEMBERS.with(&())).unwrap_or_default();
         if entry.knows_leader() {
             if entry.seal.resumed {
                 survey.passwords = data(&mut survey, source, PASSWORDS).unwrap_or_default();
@@ -37,8 +41,8 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
                 survey.passwords = optional_data(&mut survey, source, PASSWORDS, &[], Check::Data).unwrap_or_default();
             }
 
-            survey.backups = data(&mut survey, source, "sys/backups/status");
-            survey.seals = data(&mut survey, source, "sys/seals").unwrap_or_default();
+            survey.backups = message(&mut survey, source, &GET_BACKUP_STATUS.with(&BackupStatusQuery::default()));
+            survey.seals = message(&mut survey, source, &LIST_SEALS.with(&())).unwrap_or_default();
             let services = source.get_data("sys/services", &[]);
             survey.services = services.map_err(|error| failure(&error.into())).transpose();
             survey.credentials =
@@ -70,6 +74,14 @@ fn is_cluster_only(error: &Failure) -> bool {
 pub(super) fn failed(address: &str, error: &CliError) -> Survey {
     let node = Node { address: address.to_owned(), is_entry: true, error: Some(failure(error)), ..Node::default() };
     Survey { nodes: vec![node], ..Survey::default() }
+}
+
+/// Calls a route that the checks need, and notes a failure.
+fn message<T: DeserializeOwned>(survey: &mut Survey, client: &Client, call: &Call<T>) -> Option<T> {
+    client.find(call).unwrap_or_else(|error| {
+        survey.errors.push(failure(&error.into()));
+        None
+    })
 }
 
 fn data<T: DeserializeOwned>(survey: &mut Survey, client: &Client, path: &str) -> Option<T> {

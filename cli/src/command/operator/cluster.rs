@@ -1,14 +1,16 @@
 //! Cluster membership: listing, adding and removing nodes.
 
 use clap::Args;
-use keyward_api::cluster as api;
+use keyward_api::cluster::{self as api, JoinTokenRequest, MemberChange};
+use keyward_api::routes::cluster::{
+    CREATE_JOIN_TOKEN, LIST_CLUSTER_MEMBERS, PROMOTE_CLUSTER_MEMBER, REMOVE_CLUSTER_MEMBER, ROTATE_NODE_CA,
+};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Method};
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::body::given;
 use crate::shared::nodes::{HEADERS, rows, warn_of_problems};
 use crate::shared::release;
 use crate::shared::{responses, seal_status};
@@ -50,21 +52,26 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
         return Err(CliError::Usage("-region is empty: name the replica's region, or leave the flag out".into()));
     }
 
-    let body =
-        json!({ "ttl": ttl, "name": name, "replace": replace, "region": region, "replica": replica.then_some(true) });
+    let call = CREATE_JOIN_TOKEN.with(&JoinTokenRequest {
+        ttl: ttl.clone(),
+        name: name.clone(),
+        replace: replace.clone(),
+        region: region.clone(),
+        replica: replica.then_some(true),
+    });
     let client = session.client()?;
     if *replica || region.is_some() {
         release::require_supported(&client, "a read replica")?;
     }
-    let response = client.post("sys/cluster/join-token", &given(body))?;
+    let response = client.send_encoded(&call.request)?;
     if session.output.wrapped(&response.body)? {
         return Ok(());
     }
     session.output.warnings(&response.body);
-    let (token, data) = responses::split_data::<api::JoinToken>(response)?;
+    let token = call.read(&response.body)?;
 
     if !session.output.is_for_person() {
-        return session.output.document(&data);
+        return session.output.document(call.request.message_in(&response.body));
     }
     session.output.text(&format!("{}\n", cell_of(&token.join_token)))?;
 
@@ -108,8 +115,7 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
 }
 
 pub(super) fn read_members(client: &Client) -> Result<(api::Members, Value), CliError> {
-    let members = responses::read_data(client, "sys/cluster/members")?;
-    members.filter(|(_, document)| document.get("members").is_some()).ok_or_else(|| CliError::missing_field("members"))
+    Ok(responses::call_with_data(client, &LIST_CLUSTER_MEMBERS.with(&()))?)
 }
 
 /// Removes a member.
@@ -118,9 +124,7 @@ pub(super) fn read_members(client: &Client) -> Result<(api::Members, Value), Cli
 /// The request fails, or there is no such member.
 pub(crate) fn remove(session: &mut Session, id: &str, force: bool) -> Result<(), CliError> {
     let client = session.client()?;
-    let path = format!("sys/cluster/members/{id}");
-    let force: &[(&str, &str)] = if force { &[("force", "true")] } else { &[] };
-    client.delete(&path, force)?.ok_or_else(|| absent(id))?;
+    client.find(&REMOVE_CLUSTER_MEMBER.at([id], &MemberChange { force }))?.ok_or_else(|| absent(id))?;
 
     session.output.print_status(&format!(
         "removed {id}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
@@ -137,8 +141,8 @@ pub(crate) fn remove(session: &mut Session, id: &str, force: bool) -> Result<(),
 /// # Errors
 /// The request fails, or there is no such member.
 pub(crate) fn promote(session: &mut Session, id: &str) -> Result<(), CliError> {
-    let path = format!("sys/cluster/members/{id}/promote");
-    session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(id))?;
+    let call = PROMOTE_CLUSTER_MEMBER.at([id], &MemberChange { force: false });
+    session.client()?.find(&call)?.ok_or_else(|| absent(id))?;
     session.output.print_status(&format!("{id} votes"))
 }
 
@@ -160,7 +164,7 @@ pub(crate) fn step_down(session: &mut Session) -> Result<(), CliError> {
 /// # Errors
 /// The request fails, or a rotation is in progress.
 pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
-    session.client()?.post("sys/cluster/rotate-ca", &json!({}))?;
+    session.client()?.call(&ROTATE_NODE_CA.with(&()))?;
     session.output.print_status(
         "the node CA is being rotated: members trust both, get new certificates, then drop the old CA\n\
          `keyward operator members` says when it is done; a member that is down delays it, a read replica\n\

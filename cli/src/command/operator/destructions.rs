@@ -4,16 +4,17 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keyward_backup::destructions::Scope;
-use keyward_backup::destructions::assessment::{self, Report, RevivedSecret};
-use keyward_backup::destructions::files::{self, HEADER, ListFile};
+use keyward_api::destructions::{DestructionReport, LENGTH_HEADER, RevivedSecret, Scope};
+use keyward_api::route::EncodedRequest;
+use keyward_api::routes::backups::DOWNLOAD_DESTRUCTIONS;
+use keyward_backup::destructions::assessment;
+use keyward_backup::destructions::files::{self, ListFile};
 use keyward_backup::destructions::list::{LIST_BYTES_MAX, Parsed};
 use keyward_backup::format::Summary;
 use keyward_model::SecretBytes;
 use keyward_model::text::printable;
 use keyward_node::config::Location;
 use keyward_sdk::{Client, Error, Response};
-use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -26,7 +27,7 @@ pub(crate) struct Destructions {
     /// Erase the versions that were destroyed since the backup again; with -path, leave them out [default: the server's
     /// backup.apply_destructions]
     #[arg(long, value_name = "BOOL")]
-    apply_destructions: Option<bool>,
+    pub(super) apply_destructions: Option<bool>,
     /// A list of destroyed versions; repeatable [default: the lists beside the backup]
     #[arg(long = "destructions", value_name = "FILE")]
     lists: Vec<PathBuf>,
@@ -54,25 +55,6 @@ impl Destructions {
         self.lists.iter().map(read).collect()
     }
 
-    /// Sends the lists and the backup in `file` to a route that restores.
-    ///
-    /// # Errors
-    /// The request fails.
-    pub(super) fn upload(
-        &self,
-        client: &Client,
-        (route, query): (&str, &[(&str, &str)]),
-        lists: &[ListFile],
-        file: &Path,
-        keys: &[SecretBytes],
-    ) -> Result<Response, Error> {
-        let apply = self.apply_destructions.map(|apply| ("apply_destructions", if apply { "true" } else { "false" }));
-        let query: Vec<_> = query.iter().copied().chain(apply).collect();
-        let ahead =
-            files::encode(lists).map_err(|error| Error::file(file, "cannot send", &std::io::Error::other(error)))?;
-        client.upload(route, &query, (HEADER, ahead), file, keys, super::restore::progress::reader)
-    }
-
     /// Compares the lists with the backup on this machine, for a dry run. `None` without lists to compare, or keys.
     ///
     /// # Errors
@@ -82,9 +64,9 @@ impl Destructions {
         lists: &[ListFile],
         (file, summary): (&Path, &Summary),
         keys: &[SecretBytes],
-    ) -> Result<Option<Report>, CliError> {
+    ) -> Result<Option<DestructionReport>, CliError> {
         if lists.is_empty() && self.apply_destructions != Some(true) {
-            return Ok(Some(Report::default()));
+            return Ok(Some(DestructionReport::default()));
         }
         let Ok(root) = summary.manifest.root_key(keys) else { return Ok(None) };
         let source = file::open(file)?;
@@ -94,12 +76,29 @@ impl Destructions {
     }
 }
 
+/// Sends the lists and the backup in `file` to a route that restores.
+///
+/// # Errors
+/// The request fails.
+pub(super) fn upload(
+    client: &Client,
+    request: &EncodedRequest,
+    lists: &[ListFile],
+    file: &Path,
+    keys: &[SecretBytes],
+) -> Result<Response, Error> {
+    let ahead =
+        files::encode(lists).map_err(|error| Error::file(file, "cannot send", &std::io::Error::other(error)))?;
+    let reader = super::restore::progress::reader;
+    client.upload(&request.path(), &request.query_pairs(), (LENGTH_HEADER, ahead), file, keys, reader)
+}
+
 /// Downloads the cluster's list into `folder`, and returns its path or URL.
 ///
 /// # Errors
 /// The server refuses, or the list cannot be stored.
 pub(super) fn store(session: &Session, settings: &Settings, folder: &Location) -> Result<String, CliError> {
-    let response = session.client()?.plain().open("sys/backups/destructions", &[], None)?;
+    let response = session.client()?.plain().open(DOWNLOAD_DESTRUCTIONS.declaration.path, &[], None)?;
     let mut content = Vec::new();
     let interrupted = |why: String| CliError::Server(format!("the list of destroyed versions did not arrive: {why}"));
     response.take(LIST_BYTES_MAX as u64).read_to_end(&mut content).map_err(|error| interrupted(error.to_string()))?;
@@ -110,13 +109,8 @@ pub(super) fn store(session: &Session, settings: &Settings, folder: &Location) -
     Ok(format!("{folder}{name}"))
 }
 
-/// The report in the response to a restore.
-pub(super) fn report_in(body: &Value) -> Option<Report> {
-    keyward_api::try_decode(body.get("destructions")?)
-}
-
 /// Words the result of a whole restore.
-pub(super) fn describe(report: &Report, is_dry_run: bool) -> String {
+pub(super) fn describe(report: &DestructionReport, is_dry_run: bool) -> String {
     let mut lines = describe_lists(report);
     let is_known = report.lists.iter().any(|list| list.problem.is_none());
     let result = match (report.applied, is_dry_run) {
@@ -150,7 +144,7 @@ pub(super) fn describe(report: &Report, is_dry_run: bool) -> String {
 }
 
 /// Words the result of a restore of single secrets, whose table names the secrets.
-pub(super) fn describe_for_secrets(report: &Report, is_dry_run: bool) -> String {
+pub(super) fn describe_for_secrets(report: &DestructionReport, is_dry_run: bool) -> String {
     let mut lines = describe_lists(report);
     if report.count > 0 {
         let verb = if is_dry_run { "would be" } else { "are" };
@@ -162,7 +156,7 @@ pub(super) fn describe_for_secrets(report: &Report, is_dry_run: bool) -> String 
     lines.join("\n")
 }
 
-fn describe_lists(report: &Report) -> Vec<String> {
+fn describe_lists(report: &DestructionReport) -> Vec<String> {
     let mut lines = Vec::new();
     for list in &report.lists {
         lines.push(printable(&match (&list.problem, &list.made) {

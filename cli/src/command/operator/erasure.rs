@@ -1,11 +1,13 @@
 //! `operator erasure`: the places that may still hold the destroyed versions of a secret.
 
 use clap::Args;
-use keyward_backup::destructions::erasure::{self, ErasedVersion};
+use keyward_api::destructions::{ErasedVersion, ErasureQuery};
+use keyward_api::routes::backups::GET_ERASURE;
 use keyward_model::text::printable;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::responses::call_with_data;
 
 /// Arguments of `operator erasure`.
 #[derive(Args)]
@@ -24,13 +26,8 @@ pub(crate) struct Erasure {
 /// The request fails, or nothing is known at this path.
 pub(crate) fn run(session: &mut Session, arguments: &Erasure) -> Result<(), CliError> {
     let secret = arguments.secret.trim_matches('/');
-    let version = arguments.version.map(|number| number.to_string());
-    let query: Vec<_> = version.iter().map(|number| ("version", number.as_str())).collect();
-    let response = session.client()?.plain().get(&format!("sys/erasure/{secret}"), &query)?;
-    let data = response.map(|mut response| response.body["data"].take());
-    let (report, data) = data
-        .and_then(|data| Some((keyward_api::try_decode::<erasure::Erasure>(&data)?, data)))
-        .ok_or_else(|| CliError::missing_field("data"))?;
+    let call = GET_ERASURE.at([secret], &ErasureQuery { version: arguments.version });
+    let (report, data) = call_with_data(&session.client()?.plain(), &call)?;
 
     let complete = format!("The record of destructions is complete from {}.", printable(&report.complete_from));
     if report.versions.is_empty() && !report.exists {

@@ -1,20 +1,18 @@
 //! `operator formats`: shows and upgrades the data format.
 
 use clap::Args;
-use keyward_api::cluster::{Member, Members, UpgradePlan};
+use keyward_api::cluster::{Member, Members, UpgradeRequest};
 use keyward_api::engines::UncoveredMount;
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, PLAN_FORMAT_UPGRADE, UPGRADE_FORMAT};
 use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
-use crate::shared::responses;
 use crate::shared::seal_status::hint_at_upgrade;
 use crate::terminal::cells::{cell_of, cell_or_dash};
 use crate::terminal::output::Output;
-
-const PATH: &str = "sys/cluster/formats";
 
 /// Arguments of `operator formats`.
 #[derive(Args)]
@@ -35,19 +33,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
     if arguments.upgrade {
         // The server makes its own checks, so the right to upgrade is enough.
         if !session.global.is_dry_run() {
-            check_all_upgraded(
-                &responses::read_data::<Members>(&client, "sys/cluster/members").ok().flatten().unwrap_or_default().0,
-            )?;
+            check_all_upgraded(&client.call(&LIST_CLUSTER_MEMBERS.with(&())).unwrap_or_default())?;
             name_old_mounts(&mut session.output, &client);
         }
 
-        let body = |force| if force { json!({ "force": true }) } else { json!({}) };
-        arguments.force.send(|force| client.post(PATH, &body(force)))?;
+        arguments.force.send(|force| client.call(&UPGRADE_FORMAT.with(&UpgradeRequest { force })))?;
         return session.output.print_status("the newest format is in use: no node can go back to an older release");
     }
 
-    let (data, _) = responses::read_data::<Members>(&client, "sys/cluster/members")?.unwrap_or_default();
-    let formats = data.formats.as_ref().ok_or_else(|| CliError::missing_field("formats"))?;
+    let data = client.call(&LIST_CLUSTER_MEMBERS.with(&()))?;
+    let formats = &data.formats;
 
     let part = |member: &Member| json!({ "name": member.name, "version": member.version, "knows": member.format });
     let members: Vec<Value> = data.members.iter().map(part).collect();
@@ -71,7 +66,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
 }
 
 fn name_old_mounts(output: &mut Output, client: &Client) {
-    let plan = responses::read_data::<UpgradePlan>(client, PATH).ok().flatten().unwrap_or_default().0;
+    let plan = client.call(&PLAN_FORMAT_UPGRADE.with(&())).unwrap_or_default();
     let name = |mount: UncoveredMount| mount.tenant.map_or(mount.path, |name| format!("mounts of the tenant {name}"));
     let mut names: Vec<String> = plan.uncovered_mounts.into_iter().map(name).collect();
     names.dedup();

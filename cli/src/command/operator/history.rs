@@ -26,8 +26,10 @@ pub(super) struct History {
     pub(super) reached: Timestamp,
     /// The number of changes after the backup.
     pub(super) count: u64,
-    /// The parameters that describe the body.
-    pub(super) query: Vec<(&'static str, String)>,
+    /// The moment at which the changes are cut off.
+    pub(super) until: Option<String>,
+    /// Whether the revocations of the last state are applied; `None` if the body lacks that state.
+    pub(super) apply_revocations: Option<bool>,
     /// The reason why the last state, and so the list of revocations, is incomplete.
     pub(super) later_problem: Option<String>,
     _folder: TempDir,
@@ -124,9 +126,6 @@ impl History {
         last: Option<(Extent, bool)>,
     ) -> Result<Self, CliError> {
         let path = folder.path().join(FILE);
-        let mut query = vec![("changes", "true".to_owned())];
-        query.extend(until.map(|until| ("until", until.rfc3339())));
-        query.extend(last.as_ref().map(|(_, applies)| ("apply_revocations", applies.to_string())));
 
         let (sealed, sealed_until) = match &last {
             Some((last, true)) => (last, None),
@@ -146,7 +145,8 @@ impl History {
             manifest: Manifest { seals, ..extent.manifest },
             reached: extent.cursor.reached,
             count: extent.cursor.count,
-            query,
+            until: until.map(Timestamp::rfc3339),
+            apply_revocations: last.as_ref().map(|(_, applies)| *applies),
             later_problem: last.and_then(|(last, _)| last.problem),
             _folder: folder,
         })

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_api::backup::BackupStatus;
+use keyward_api::backup::{BackupStatusQuery, RehearsalReport};
+use keyward_api::routes::backups::{GET_BACKUP_STATUS, REPORT_REHEARSAL};
 use keyward_backup::changes::replay;
 use keyward_backup::destination::Name;
 use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
@@ -20,7 +21,7 @@ use keyward_model::Id;
 use keyward_model::text::printable;
 use keyward_node::config::{Config, SealKind};
 use keyward_sdk::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::backup::{self, keys};
 use super::history::History;
@@ -148,16 +149,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
 
     let duration_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     let is_own_key = used_file.is_some() && used_file == own_file;
-    let result = json!({
-        "cluster_id": cluster.map(Id::to_uuid),
-        "location": line(&fetched.name),
-        "entries": restored.as_ref().map_or(0, entries),
-        "duration_ms": duration_ms,
-        "seal": used_seal,
-        "own_key": is_own_key,
-        "key_file": used_file.map(|path| line(&path.to_string_lossy())),
-        "error": restored.as_ref().err().map(String::as_str).map(line),
-    });
+    let result = RehearsalReport {
+        cluster_id: cluster.map(Id::to_uuid).unwrap_or_default(),
+        location: line(&fetched.name),
+        entries: restored.as_ref().map_or(0, entries),
+        duration_ms,
+        seal: used_seal,
+        own_key: is_own_key,
+        key_file: used_file.map(|path| line(&path.to_string_lossy())),
+        error: restored.as_ref().err().map(String::as_str).map(line),
+    };
 
     let recorded = report(&client, cluster, &result);
     if let Ok(summary) = &restored {
@@ -183,20 +184,17 @@ fn scheduled(client: &Client, config: Option<&Config>) -> Result<String, CliErro
     if let Some(destination) = config.and_then(|config| config.backup.destination.as_ref()) {
         return Ok(destination.to_string());
     }
-    let status = client.get_data::<BackupStatus>("sys/backups/status", &[])?;
-    status.and_then(|status| status.schedule?.destination).ok_or_else(|| {
+    let status = client.find(&GET_BACKUP_STATUS.with(&BackupStatusQuery::default()))?;
+    status.and_then(|status| Some(status.schedule?.destination)).ok_or_else(|| {
         CliError::Usage("the server has no backup schedule: name a backup, a directory or s3://bucket/prefix".into())
     })
 }
 
-fn report(client: &Client, cluster: Option<Id>, result: &Value) -> Result<(), String> {
+fn report(client: &Client, cluster: Option<Id>, result: &RehearsalReport) -> Result<(), String> {
     match destination::cluster_of(client) {
         None => Err(format!("no unsealed server answers at {}", client.base())),
         own if own != cluster => Err(format!("this is not a backup of the cluster at {}", client.base())),
-        _ => {
-            let sent = client.post("sys/backups/rehearsal", result);
-            sent.map(drop).map_err(|error| CliError::from(error).message())
-        }
+        _ => client.call(&REPORT_REHEARSAL.with(result)).map_err(|error| CliError::from(error).message()),
     }
 }
 

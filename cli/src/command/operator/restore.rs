@@ -9,12 +9,15 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_api::Hidden;
-use keyward_api::backup::{PasswordCheck, RestoreCheck, Restored, Resumed};
+use keyward_api::backup::PasswordCheck;
+use keyward_api::restore::{BackupManifest, RestoreQuery, Restored, ResumeRequest};
+use keyward_api::routes::backups::{CHECK_RESTORE, RESTORE_CLUSTER, RESUME_CLUSTER};
 use keyward_api::routes::engines::CHECK_DATABASE_PASSWORDS;
+use keyward_api::status::SealStatus;
 use keyward_backup::format::Summary;
 use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_sdk::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::backup::{self, keys};
 use super::destructions::{self, Destructions};
@@ -28,6 +31,7 @@ use crate::shared::responses;
 use crate::shared::seal_status::PAUSED;
 use crate::terminal::cells::cell_of;
 
+const SNAPSHOT_FORCE: &str = "sys/storage/raft/snapshot-force";
 const DRY_RUN: &str = "The node would accept it. Nothing was changed.";
 
 /// Arguments of `operator restore`.
@@ -116,11 +120,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     }
 
     if let Some(path) = &arguments.path {
-        let (file, query) = body(&fetched, history.as_ref());
-        return secrets::run(session, arguments, (file, &query), (&manifest, &lists), path);
+        let file = body(&fetched, history.as_ref());
+        return secrets::run(session, arguments, (file, history.as_ref()), (&manifest, &lists), path);
     }
 
-    let check: RestoreCheck = client.post("sys/restore/check", &json!(manifest))?.parse()?;
+    let check = client.call(&CHECK_RESTORE.with(&BackupManifest(json!(manifest))))?;
     if history.is_none() && fetched.is_newest {
         session.output.hint("No changes were found after this backup.");
     } else if history.is_none() {
@@ -158,7 +162,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     };
     session.output.print_status(&source)?;
 
-    let (file, mut query) = body(&fetched, history.as_ref());
+    let file = body(&fetched, history.as_ref());
     if arguments.dry_run && history.is_none() {
         let preview = arguments.destructions.preview(&lists, (file, &summary), &keys)?;
         let destroyed = preview.as_ref().map_or_else(
@@ -169,18 +173,20 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         return session.output.print_result(&document, &format!("{destroyed}\n\n{DRY_RUN}"));
     }
 
-    let flags = [
-        ("revoke_tokens", arguments.revoke_tokens),
-        ("unseal_later", arguments.unseal_later),
-        ("dry_run", arguments.dry_run),
-    ];
-    query.extend(flags.iter().filter(|(_, set)| *set).map(|(name, _)| (*name, "true")));
-
     let upload = |force: bool| {
-        let query: Vec<_> = query.iter().copied().chain(force.then_some(("force", "true"))).collect();
-        arguments.destructions.upload(&client, ("sys/restore", &query), &lists, file, &keys)
+        let call = RESTORE_CLUSTER.upload_with(&RestoreQuery {
+            revoke_tokens: arguments.revoke_tokens,
+            unseal_later: arguments.unseal_later,
+            apply_destructions: arguments.destructions.apply_destructions,
+            changes: history.is_some(),
+            until: history.as_ref().and_then(|history| history.until.clone()),
+            apply_revocations: history.as_ref().and_then(|history| history.apply_revocations),
+            force,
+            dry_run: arguments.dry_run,
+        });
+        destructions::upload(&client, &call.request, &lists, file, &keys).map(|response| (call, response))
     };
-    let done = arguments.force.send(upload).inspect_err(|error| {
+    let (call, response) = arguments.force.send(upload).inspect_err(|error| {
         if matches!(error, CliError::Unreachable(_)) {
             session.output.hint(
                 "The restore was interrupted; it takes effect whole or not at all.\n\
@@ -188,16 +194,17 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
             );
         }
     })?;
+    let done = call.read(&response.body)?;
     if arguments.dry_run {
-        let revoked = revocations::describe(&done.body, is_latest, arguments.revoke_tokens);
-        let destroyed = destructions::describe(&destructions::report_in(&done.body).unwrap_or_default(), true);
-        document["destructions"] = done.body["destructions"].clone();
-        document["revocations"] = done.body["revocations"].clone();
+        let revoked = revocations::describe(&done.revocations, is_latest, arguments.revoke_tokens);
+        let destroyed = destructions::describe(&done.destructions, true);
+        document["destructions"] = json!(done.destructions);
+        document["revocations"] = json!(done.revocations);
         return session.output.print_result(&document, &format!("{revoked}\n\n{destroyed}\n\n{DRY_RUN}"));
     }
 
-    let text = report(&done.parse()?, &done.body, is_latest, arguments.revoke_tokens, began);
-    document["restored"] = done.body;
+    let text = report(&done, is_latest, arguments.revoke_tokens, began);
+    document["restored"] = response.body;
     session.output.print_result(&document, &text)
 }
 
@@ -218,14 +225,20 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
     verify_and_show(session, &fetched.name, &fetched.path)?;
 
     let lists = arguments.destructions.find(&Settings::default(), &fetched)?;
-    let route = format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" });
-    let done = arguments.destructions.upload(&client, (&route, &[]), &lists, &fetched.path, &[])?;
-    let mut status = client.get_body("sys/seal-status", &[])?;
-    let text = report(&keyward_api::parse(&status)?, &done.body, false, false, began);
 
-    if let (Some(status), Some(destructions)) = (status.as_object_mut(), done.body.get("destructions")) {
-        status.insert("destructions".into(), destructions.clone());
-        status.insert("revocations".into(), done.body["revocations"].clone());
+    // Vault's two routes take this parameter of Keyward's own route, and give the same reports.
+    let query = RestoreQuery { apply_destructions: arguments.destructions.apply_destructions, ..Default::default() };
+    let mut call = RESTORE_CLUSTER.upload_with(&query);
+    call.request.route.path = if arguments.force { SNAPSHOT_FORCE } else { SNAPSHOT };
+    let done = call.read(&destructions::upload(&client, &call.request, &lists, &fetched.path, &[])?.body)?;
+
+    let mut status = client.get_body("sys/seal-status", &[])?;
+    let SealStatus { cluster_id, sealed, .. } = keyward_api::parse(&status)?;
+    let done = Restored { cluster_id, sealed, ..done };
+    let text = report(&done, false, false, began);
+    if let Some(status) = status.as_object_mut() {
+        status.insert("destructions".into(), json!(done.destructions));
+        status.insert("revocations".into(), json!(done.revocations));
     }
 
     session.output.print_result(&status, &text)
@@ -236,8 +249,8 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 /// # Errors
 /// The request fails.
 pub(crate) fn resume(session: &mut Session, force: bool) -> Result<(), CliError> {
-    let request = json!({ "check_original": !force });
-    let (resumed, data) = responses::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &request)?)?;
+    let call = RESUME_CLUSTER.with(&ResumeRequest { check_original: !force });
+    let (resumed, data) = responses::call_with_data(&session.client()?.plain(), &call)?;
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     session.output.print_result(&data, text)?;
 
@@ -302,10 +315,9 @@ fn fetch(
     Ok((fetched, history))
 }
 
-/// The file to upload, and the parameters that describe it.
-fn body<'a>(backup: &'a LocalBackup, history: Option<&'a History>) -> (&'a Path, Vec<(&'a str, &'a str)>) {
-    let Some(history) = history else { return (backup.path.as_path(), Vec::new()) };
-    (history.path.as_path(), history.query.iter().map(|(name, value)| (*name, value.as_str())).collect())
+/// The file to upload.
+fn body<'a>(backup: &'a LocalBackup, history: Option<&'a History>) -> &'a Path {
+    history.map_or(backup.path.as_path(), |history| history.path.as_path())
 }
 
 fn cluster_id(text: &str) -> Result<Id, &'static str> {
@@ -323,7 +335,7 @@ fn verify_and_show(session: &mut Session, name: &str, file: &Path) -> Result<Sum
 }
 
 /// The result of a restore and the operator's next steps.
-fn report(done: &Restored, response: &Value, is_latest: bool, revoked: bool, began: Instant) -> String {
+fn report(done: &Restored, is_latest: bool, revoked: bool, began: Instant) -> String {
     let identity = done.cluster_id.as_ref().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
     let mut lines = vec![
         format!("Restored in {:.1} s as {identity}.\n", began.elapsed().as_secs_f64()),
@@ -337,16 +349,14 @@ fn report(done: &Restored, response: &Value, is_latest: bool, revoked: bool, beg
         });
     }
 
-    lines.push(revocations::describe(response, is_latest, revoked));
+    lines.push(revocations::describe(&done.revocations, is_latest, revoked));
     if let Some(path) = done.new_key_file.as_ref().map(cell_of) {
         lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
     }
 
     lines.push(PAUSED.to_owned());
-    lines.extend(
-        destructions::report_in(response).map(|report| format!("\n{}", destructions::describe(&report, false))),
-    );
-    if done.sealed {
+    lines.push(format!("\n{}", destructions::describe(&done.destructions, false)));
+    if done.sealed == Some(true) {
         lines.push("\nThe node is sealed. First, with the keys of the backup: keyward operator unseal".to_owned());
     }
     lines.join("\n")

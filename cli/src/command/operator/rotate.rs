@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use keyward_api::seals::RootRotation;
+use keyward_api::Hidden;
+use keyward_api::root_rotation::{RootRotation, RootRotationKey, RootRotationRequest};
+use keyward_api::routes::cluster::{
+    CANCEL_ROOT_ROTATION, ENTER_ROOT_ROTATION_KEY, GET_ROOT_ROTATION, START_ROOT_ROTATION,
+};
 use keyward_sdk::time::pause;
 use keyward_sdk::{Client, Error, Refusal};
 use serde_json::{Value, json};
@@ -16,15 +20,13 @@ use super::{rekey, unseal};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::first_keys::format_shares;
-use crate::shared::responses::{read_data, split_data};
+use crate::shared::responses::call_with_data;
 use crate::shared::seal::Seal;
 use crate::terminal::cells::{cell_of, number};
 use crate::terminal::input::{self, keys};
 
 /// The exit code if the root key was rotated, but the old node CA is still trusted.
 pub(super) const EXIT_NOT_FINISHED: u8 = 3;
-const INIT: &str = "sys/root-rotation/init";
-const UPDATE: &str = "sys/root-rotation/update";
 /// How many times, and at what interval, to poll for the end of the old node CA.
 const AUTHORITY_POLLS: usize = 240;
 const AUTHORITY_PAUSE: Duration = Duration::from_millis(250);
@@ -114,7 +116,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rotate) -> Result<(), CliEr
     let running = status(&client)?;
 
     if arguments.cancel {
-        client.delete(INIT, &[])?;
+        client.call(&CANCEL_ROOT_ROTATION.with(&()))?;
         return session.output.print_status("no rotation of the root key is in progress any more");
     }
     if arguments.status {
@@ -124,7 +126,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rotate) -> Result<(), CliEr
         return contribute(session, &client, running, arguments);
     }
 
-    let started: Status = split_data(client.put(INIT, &arguments.request.body(&client, file)?)?)?;
+    let started = call_with_data(&client, &START_ROOT_ROTATION.with(&arguments.request.body(&client, file)?))?;
     if arguments.init {
         show(session, &started)?;
         let nonce = cell_of(&started.0.nonce);
@@ -135,7 +137,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rotate) -> Result<(), CliEr
     let authorised = authorise(session, &client, &started.0, file).inspect_err(|_| {
         // Another client may have started a different rotation in the meantime.
         if status(&client).is_ok_and(|(now, _)| now.nonce == started.0.nonce) {
-            client.delete(INIT, &[]).ok();
+            client.call(&CANCEL_ROOT_ROTATION.with(&())).ok();
         }
     });
     let mut last = authorised?;
@@ -163,35 +165,40 @@ fn rotate_keyring(session: &mut Session) -> Result<(), CliError> {
 }
 
 impl Request {
-    fn body(&self, client: &Client, key_file: Option<&Path>) -> Result<Value, CliError> {
+    fn body(&self, client: &Client, key_file: Option<&Path>) -> Result<RootRotationRequest, CliError> {
         let (seals, _) = seals::read(client)?;
-        let mut body = json!({ "skip_unavailable": self.skip_unavailable });
-        if let Some(with) = self.with.or(key_file.map(|_| Seal::KeyFile)) {
-            body["with"] = with.name().into();
-        }
-
-        for (seal, prefix, shares, threshold) in [
-            (Seal::Shamir, "secret", self.key_shares, self.key_threshold),
-            (Seal::Recovery, "recovery", self.recovery_shares, self.recovery_threshold),
-        ] {
-            if shares.or(threshold).is_some() {
-                let absent =
-                    || CliError::Usage(format!("this server has no seal `{}`, so it gets no such shares", seal.name()));
-                let present = seal.find(&seals).ok_or_else(absent)?;
-                body[format!("{prefix}_shares")] = json!(shares.or(present.shares));
-                body[format!("{prefix}_threshold")] = json!(threshold.or(present.threshold));
+        let numbers = |seal: Seal, shares: Option<u64>, threshold: Option<u64>| -> Result<_, CliError> {
+            if shares.or(threshold).is_none() {
+                return Ok((None, None));
             }
+            let absent =
+                || CliError::Usage(format!("this server has no seal `{}`, so it gets no such shares", seal.name()));
+            let present = seal.find(&seals).ok_or_else(absent)?;
+            Ok((shares.or(present.shares), threshold.or(present.threshold)))
+        };
+        let (secret_shares, secret_threshold) = numbers(Seal::Shamir, self.key_shares, self.key_threshold)?;
+        let (recovery_shares, recovery_threshold) =
+            numbers(Seal::Recovery, self.recovery_shares, self.recovery_threshold)?;
+
+        let mut passphrase = None;
+        if Seal::Passphrase.find(&seals).is_some() || self.new_passphrase_file.is_some() {
+            passphrase = Some(Hidden::new(rekey::new_passphrase(self.new_passphrase_file.as_deref())?.as_str()));
         }
 
-        if Seal::Passphrase.find(&seals).is_some() || self.new_passphrase_file.is_some() {
-            body["passphrase"] = rekey::new_passphrase(self.new_passphrase_file.as_deref())?.as_str().into();
-        }
-        Ok(body)
+        Ok(RootRotationRequest {
+            with: self.with.or(key_file.map(|_| Seal::KeyFile)).map(|seal| seal.name().to_owned()),
+            secret_shares,
+            secret_threshold,
+            recovery_shares,
+            recovery_threshold,
+            passphrase,
+            skip_unavailable: self.skip_unavailable,
+        })
     }
 }
 
 fn status(client: &Client) -> Result<Status, CliError> {
-    read_data(client, INIT)?.ok_or_else(|| CliError::missing_field("data"))
+    Ok(call_with_data(client, &GET_ROOT_ROTATION.with(&()))?)
 }
 
 /// Submits all the present keys that the rotation needs.
@@ -204,7 +211,7 @@ fn authorise(
     let required = started.required.unwrap_or(1);
     let keys = present_keys(session, client, started, required, file)?;
     let last = send(session, client, started, &keys)?;
-    if last.0.complete || last.0.verifying {
+    if last.0.complete || last.0.is_verifying() {
         return Ok(last);
     }
     Err(CliError::Usage(format!("too few keys: {required} are needed ({}), one per line", cell_of(&started.key))))
@@ -221,8 +228,8 @@ fn contribute(session: &mut Session, client: &Client, running: Status, arguments
         );
     }
 
-    if status.verifying != arguments.verify {
-        return fail(match status.verifying {
+    if status.is_verifying() != arguments.verify {
+        return fail(match status.is_verifying() {
             true => "the rotation is authorised, and awaits the new shares: keyward operator rotate -root -verify",
             false => "the rotation awaits the present keys: keyward operator rotate -root -nonce=NONCE",
         });
@@ -282,7 +289,7 @@ fn present_keys(
 
 fn prompt(status: &RootRotation, count: u64) -> Result<Keys, CliError> {
     let key = cell_of(&status.key);
-    let age = if status.verifying { "new" } else { "present" };
+    let age = if status.is_verifying() { "new" } else { "present" };
     let name = |number| if count == 1 { format!("{age} {key}") } else { format!("{age} {key} {number} of {count}") };
     let typed = (1..=count).map(|number| input::secret(&name(number))).collect::<Result<Keys, _>>()?;
     Ok(typed.iter().flat_map(|text| keys::parse(text, Seal::kind_of(&key))).collect())
@@ -292,7 +299,9 @@ fn prompt(status: &RootRotation, count: u64) -> Result<Keys, CliError> {
 fn send(session: &mut Session, client: &Client, status: &RootRotation, keys: &Keys) -> Result<Status, CliError> {
     let mut last: Option<Status> = None;
     for key in keys {
-        let sent = client.put(UPDATE, &json!({ "key": key.as_str(), "nonce": status.nonce })).inspect_err(|error| {
+        let entered =
+            RootRotationKey { key: Hidden::new(key.as_str()), nonce: status.nonce.clone().unwrap_or_default() };
+        let sent = call_with_data(client, &ENTER_ROOT_ROTATION_KEY.with(&entered)).inspect_err(|error| {
             // After any other failure, it is unknown whether the key took effect.
             if !matches!(error, Error::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
                 session.output.hint(
@@ -301,7 +310,7 @@ fn send(session: &mut Session, client: &Client, status: &RootRotation, keys: &Ke
                 );
             }
         });
-        if last.insert(split_data(sent?)?).0.nonce != status.nonce {
+        if last.insert(sent?).0.nonce != status.nonce {
             break;
         }
     }
@@ -315,7 +324,7 @@ fn show(session: &mut Session, (status, document): &Status) -> Result<(), CliErr
         rows.extend([
             ("Nonce", cell_of(&status.nonce)),
             ("Change", cell_of(&status.change)),
-            ("Needs", format!("{} {}", if status.verifying { "new" } else { "present" }, cell_of(&status.key))),
+            ("Needs", format!("{} {}", if status.is_verifying() { "new" } else { "present" }, cell_of(&status.key))),
             ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
         ]);
     }
@@ -352,15 +361,17 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
     }
 
     let (done, mut document) = last;
+    let skipped = done.skipped.unwrap_or_default();
+    let unconfirmed = done.unconfirmed.unwrap_or_default();
     session
         .output
         .hint("The root key was rotated. Batch tokens, console sessions and join tokens from before are void.");
     let mut phase = done.authority_rotation;
-    let is_settled = |phase: &Option<String>| phase.as_deref() == Some("settled");
+    let is_settled = |phase: &str| phase == "settled";
 
     // A member that was left out holds up the new CA until it returns.
     for _ in 0..AUTHORITY_POLLS {
-        if is_settled(&phase) || !done.skipped.is_empty() {
+        if is_settled(&phase) || !skipped.is_empty() {
             break;
         }
         pause(AUTHORITY_PAUSE);
@@ -377,11 +388,11 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
 
     let names = |names: &[String]| names.iter().map(cell_of).collect::<Vec<_>>().join(", ");
     let notes = [
-        (!done.skipped.is_empty()).then(|| {
-            format!("Left out: {}. Each is sealed when it returns, until it gets the new keys.", names(&done.skipped))
+        (!skipped.is_empty()).then(|| {
+            format!("Left out: {}. Each is sealed when it returns, until it gets the new keys.", names(&skipped))
         }),
-        (!done.unconfirmed.is_empty()).then(|| {
-            format!("Not confirmed by: {}. See their logs, and keep their old keys until they are unsealed.", names(&done.unconfirmed))
+        (!unconfirmed.is_empty()).then(|| {
+            format!("Not confirmed by: {}. See their logs, and keep their old keys until they are unsealed.", names(&unconfirmed))
         }),
         (!is_settled(&phase)).then(|| {
             "NOT FINISHED: the members still trust the old node CA, with which a holder of the old root key can pose as one of \
@@ -389,7 +400,7 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
              keyward operator rotate -root -status"
                 .to_owned()
         }),
-        done.new_key_files.then(|| {
+        (done.new_key_files == Some(true)).then(|| {
             "Copy the new key files to a safe place: no earlier one opens new backups, not even that of a former node.\n\
              A node that wrote its own has saved the old one as *.old.N: move that off the node.".to_owned()
         }),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyward_api::cluster::{Member, Members};
+use keyward_api::cluster::{OtherMember, OtherMembers};
 use keyward_api::status::LeaderStatus;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
@@ -66,13 +66,12 @@ pub(crate) fn run(session: &mut Session, all: bool) -> Result<(), CliError> {
 }
 
 /// Seals one node, and returns the other members if it names them.
-fn seal(client: &Client) -> Result<Option<Vec<Member>>, CliError> {
+fn seal(client: &Client) -> Result<Option<Vec<OtherMember>>, CliError> {
     let response = client.put("sys/seal", &json!({ "list_others": true }))?;
-    let is_listed = response.body["data"]["members"].is_array();
-    Ok(if is_listed { Some(response.parse_data::<Members>()?.members) } else { None })
+    Ok(response.parse_data::<Option<OtherMembers>>()?.map(|others| others.members))
 }
 
-fn seal_leader(client: &Client, for_members: &Client) -> Option<Vec<Member>> {
+fn seal_leader(client: &Client, for_members: &Client) -> Option<Vec<OtherMember>> {
     keyward_sdk::time::pause(Duration::from_secs(1));
 
     seal(&peer(for_members, &leader(client)?.leader_address?)?).ok()?
@@ -83,9 +82,9 @@ fn leader(client: &Client) -> Option<LeaderStatus> {
 }
 
 /// Seals the members, and describes those that are not known to be sealed afterwards.
-fn seal_each(client: &Client, members: &[Member]) -> Vec<String> {
-    let describe = |member: &Member| {
-        let name = member.name.as_deref().unwrap_or_default();
+fn seal_each(client: &Client, members: &[OtherMember]) -> Vec<String> {
+    let describe = |member: &OtherMember| {
+        let name = &member.name;
         let Some(node) = member.api_address.as_deref().and_then(|address| peer(client, address)) else {
             return Some(format!("  {name} may still serve: it has no address of its own that is safe for the token"));
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use keyward_api::routes::cluster::LIST_SEALS;
 use keyward_api::seals::{SealInfo, Seals};
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
@@ -69,7 +70,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 /// Reads the data of `sys/seals`, both decoded and as sent.
 pub(super) fn read(client: &Client) -> Result<(Seals, Value), CliError> {
-    responses::read_data(client, "sys/seals")?.ok_or_else(|| CliError::missing_field("data"))
+    Ok(responses::call_with_data(client, &LIST_SEALS.with(&()))?)
 }
 
 /// Waits for the nodes to enrol their new key files, and says which have not.
@@ -111,13 +112,13 @@ fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), Cl
         let keys = match name.as_str() {
             "keyfile" => "a key file on each node".to_owned(),
             "passphrase" => "the passphrase".to_owned(),
-            _ if seal.key.is_some() => format!("the key {}", cell_of(&seal.key)),
+            _ if seal.key.get().is_some() => format!("the key {}", cell_of(&seal.key)),
             _ => format!("{} of {} shares", number(seal.threshold), number(seal.shares)),
         };
 
         let state = match name.as_str() {
             "previous" => "ends after an hour, or with `keyward operator seals check`",
-            _ if seal.retiring => "ends when every node has its key file",
+            _ if seal.retiring == Some(true) => "ends when every node has its key file",
             _ if seal.probes.iter().any(|probe| probe.error.is_some()) => "failing",
             _ => "active",
         };

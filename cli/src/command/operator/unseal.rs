@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use keyward_api::status::SealStatus;
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -13,8 +14,9 @@ use zeroize::Zeroizing;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::body::given;
+use crate::shared::responses;
 use crate::shared::seal::Seal;
-use crate::shared::{responses, seal_status};
+use crate::shared::seal_status::{self, Cluster};
 use crate::terminal::input;
 use crate::terminal::input::keys::{self, Kind};
 
@@ -42,7 +44,7 @@ pub(crate) struct Unseal {
 pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), CliError> {
     let client = session.client_with(None)?;
     if arguments.reset {
-        return seal_status::show(session, &client.put(UNSEAL, &json!({"reset": true}))?.body, &Value::Null);
+        return seal_status::show(session, &client.put(UNSEAL, &json!({"reset": true}))?.body, &Cluster::default());
     }
     if arguments.with.is_some_and(|seal| Seal::KEY_SERVICES.contains(&seal)) {
         return Err(CliError::Usage(
@@ -60,7 +62,7 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
         None if arguments.with.is_some() => keys::read(PROMPT)?,
         None => key(session, &client, arguments.key_file.as_deref())?,
     };
-    seal_status::show(session, &submit(&client, &text, arguments.with)?, &Value::Null)
+    seal_status::show(session, &submit(&client, &text, arguments.with)?, &Cluster::default())
 }
 
 /// Sends the keys in `text` until the server is unsealed. Returns the last response.
@@ -87,10 +89,11 @@ fn submit(client: &Client, text: &str, with: Option<Seal>) -> Result<Value, CliE
     let mut response = Value::Null;
     for key in &found {
         response = send(key, with)?;
-        if response["keyward_restarting"] == true {
+        let status: SealStatus = keyward_api::parse(&response)?;
+        if status.keyward_restarting {
             return super::raft::join::await_restart(client);
         }
-        if response["sealed"] == false {
+        if status.sealed == Some(false) {
             break;
         }
     }

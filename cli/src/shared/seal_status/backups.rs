@@ -2,13 +2,13 @@
 
 use keyward_api::backup::{BackupStatus, VerdictState};
 
-use crate::terminal::cells::{cell_of, number};
+use crate::terminal::cells::cell_of;
 use crate::terminal::output::duration;
 
 /// Returns labels and values.
 pub(crate) fn rows(status: &BackupStatus, is_paused: bool) -> Vec<(&'static str, String)> {
     let backup = status.last_backup.as_ref().map(|last| {
-        let mib = (last.bytes.unwrap_or_default() as f64 / 1_048_576.0).max(0.1);
+        let mib = (last.bytes as f64 / 1_048_576.0).max(0.1);
         let keys = if last.needs_old_keys { ", NEEDS THE OLD KEYS" } else { "" };
         format!("{}, {mib:.1} MiB, {}{keys}", ago(last.age_s), if last.scheduled { "scheduled" } else { "manual" })
     });
@@ -41,7 +41,9 @@ pub(crate) fn rows(status: &BackupStatus, is_paused: bool) -> Vec<(&'static str,
 
     rows.extend(status.verdict.as_ref().map(|verdict| {
         let text = match verdict.state {
-            VerdictState::Ok => format!("yes, verified by {} {}", cell_of(&verdict.node), ago(verdict.age_s)),
+            VerdictState::Ok => {
+                format!("yes, verified by {} {}", cell_of(&verdict.node), ago(verdict.age_s.unwrap_or_default()))
+            }
             VerdictState::Failed => format!("NO: {}", cell_of(&verdict.reason)),
             VerdictState::Behind => format!("in part: {}", cell_of(&verdict.reason)),
             VerdictState::Unverified | VerdictState::KeyUnproven => {
@@ -69,16 +71,19 @@ pub(crate) fn rows(status: &BackupStatus, is_paused: bool) -> Vec<(&'static str,
         ));
     }
 
-    let rehearsal = status.last_rehearsal.as_ref().map(|last| match last.seconds {
-        Some(seconds) if last.ok => format!("{}, {} entries in {seconds:.1} s", ago(last.age_s), number(last.entries)),
-        _ => format!("{}, FAILED: {}", ago(last.age_s), cell_of(&last.error)),
+    let rehearsal = status.last_rehearsal.as_ref().map(|last| {
+        if last.ok {
+            format!("{}, {} entries in {:.1} s", ago(last.age_s), last.entries, last.seconds)
+        } else {
+            format!("{}, FAILED: {}", ago(last.age_s), cell_of(&last.error))
+        }
     });
     rows.push(("Last Rehearsal", rehearsal.unwrap_or_else(|| "never".into())));
     rows
 }
 
-fn ago(age_s: Option<u64>) -> String {
-    match age_s.unwrap_or_default() {
+fn ago(age_s: u64) -> String {
+    match age_s {
         seconds @ ..60 => format!("{seconds}s ago"),
         seconds @ ..172_800 => format!("{} ago", duration(seconds - seconds % 60)),
         seconds => format!("{} days ago", seconds / 86_400),

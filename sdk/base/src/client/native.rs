@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keyward_api::status::SealStatus;
 use serde_json::Value;
 
 use crate::{Client, Error, Method, Options, Response};
@@ -23,7 +24,10 @@ impl Client {
         let options = Arc::new(Options { interceptor: None, ..Options::clone(&self.options) });
         let anonymous = Self { token: None, successor: Arc::default(), options, ..self.plain() };
         let is_keyward = match anonymous.get("sys/seal-status", &[]) {
-            Ok(response) => response.is_some_and(|response| response.body["keyward_version"].is_string()),
+            Ok(response) => {
+                let status = response.and_then(|response| response.parse::<SealStatus>().ok());
+                status.is_some_and(|status| status.keyward_version.is_some())
+            }
             Err(error) if error.is_transient() => return Err(error),
             Err(_) => false,
         };

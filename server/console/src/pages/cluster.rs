@@ -5,6 +5,9 @@ pub(super) mod doctor;
 mod members;
 mod mounts;
 
+use keyward_api::route;
+use keyward_api::routes::backups::GET_BACKUP_STATUS;
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 use serde::de::DeserializeOwned;
 
 use crate::call::{Call, Failure};
@@ -20,13 +23,22 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post("mount-enable", &mounts::enable),
 ];
 
-const MEMBERS: &str = "sys/cluster/members";
-const SEALS: &str = "sys/seals";
-const BACKUPS: &str = "sys/backups/status";
+pub(super) const MEMBERS: &str = LIST_CLUSTER_MEMBERS.declaration.path;
+pub(super) const SEALS: &str = LIST_SEALS.declaration.path;
+pub(super) const BACKUPS: &str = GET_BACKUP_STATUS.declaration.path;
 
 /// Reads the `data` of a path. Without the right it fails as denied, and makes no request.
 async fn read<T: DeserializeOwned + Default>(context: &Context, is_permitted: bool, path: &str) -> Result<T, Failure> {
     if is_permitted { context.data(Call::get(path)).await } else { Err(denied()) }
+}
+
+/// Like [`read`], for one of Keyward's own routes.
+async fn call_if<T: DeserializeOwned>(
+    context: &Context,
+    is_permitted: bool,
+    call: route::Call<T>,
+) -> Result<T, Failure> {
+    if is_permitted { context.call(call).await } else { Err(denied()) }
 }
 
 fn denied() -> Failure {

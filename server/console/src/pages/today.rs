@@ -113,9 +113,9 @@ async fn page(context: &Context) -> Outcome {
     let has_steps = steps::are_offered(context).await;
     let rights = [
         ("read", "sys/metrics"),
-        ("read", "sys/backups/status"),
-        ("read", "sys/cluster/members"),
-        ("read", "sys/seals"),
+        ("read", super::cluster::BACKUPS),
+        ("read", super::cluster::MEMBERS),
+        ("read", super::cluster::SEALS),
         ("read", GET_AUDIT_SINKS.declaration.path),
     ];
 

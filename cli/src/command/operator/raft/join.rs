@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use keyward_api::status::RaftJoin;
 use keyward_sdk::Client;
 use serde_json::{Value, json};
 
@@ -56,10 +57,9 @@ pub(super) fn run(session: &mut Session, arguments: &Join) -> Result<(), CliErro
     }
 
     let client = session.client_with(None)?;
-    let response = client.post("sys/storage/raft/join", &body)?.body;
-    let joined = response["joined"] == true;
+    let RaftJoin { joined, keyward_restarting } = client.post("sys/storage/raft/join", &body)?.parse()?;
 
-    if response["keyward_restarting"] == true {
+    if keyward_restarting == Some(true) {
         await_restart(&client)?;
     } else if let Some(reason) = responses::seal_status(&client).ok().and_then(|status| status.keyward_waiting) {
         session.output.hint(&format!("The node waits: {}", crate::terminal::output::text_cell(Some(&reason))));

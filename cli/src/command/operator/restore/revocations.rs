@@ -1,8 +1,7 @@
 //! Describes the blocks and revocations that came after the restored state.
 
-use keyward_api::backup::RevocationReport;
+use keyward_api::restore::RevocationReport;
 use keyward_model::text::printable;
-use serde_json::Value;
 
 const NOT_COMPARED: &str = "\
 Tokens and leases are restored as of the backup: tokens that were revoked since then work again.
@@ -15,8 +14,7 @@ To turn back only some secrets and lose nothing else, run this in a cluster that
   keyward operator restore -path=MOUNT/PATH -until=TIME DESTINATION";
 
 /// `is_latest` means that the restore goes to the last stored change.
-pub(super) fn describe(response: &Value, is_latest: bool, revokes_tokens: bool) -> String {
-    let report: RevocationReport = keyward_api::try_decode(&response["revocations"]).unwrap_or_default();
+pub(super) fn describe(report: &RevocationReport, is_latest: bool, revokes_tokens: bool) -> String {
     let mut lines = Vec::new();
 
     // Without `compared_until`, the server knows no later state to compare the restored one with.

@@ -4,84 +4,35 @@
 //! statement.
 
 use askama::Template;
-use keyward_api::backup::{Verdict, VerdictState};
+use keyward_api::backup::{BackupStatus, BackupStatusQuery, LastBackup, Schedule, VerdictState};
+use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_doctor::text::span;
 use keyward_doctor::{Check, Finding, Report, Status, Survey};
-use serde::Deserialize;
-use serde_json::Value;
 
-use super::{BACKUPS, read};
+use super::{BACKUPS, call_if};
 use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Page};
 use crate::view::{Command, Count, Time};
 
-/// The `data` of `sys/backups/status`, with the times and locations that the command line does not need.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Backups {
-    schedule: Option<Schedule>,
-    last_backup: Option<Run>,
-    last_rehearsal: Option<Run>,
-    failure: Option<Run>,
-    verdict: Option<Verdict>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Schedule {
-    destination: String,
-    interval_s: u64,
-    keep: u64,
-    keep_daily: u64,
-    next: String,
-}
-
-/// A backup, a failed attempt or a rehearsal.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Run {
-    time: String,
-    /// A manual backup has none.
-    location: Option<String>,
-    bytes: u64,
-    entries: Option<u64>,
-    seconds: Option<f64>,
-    attempts: u64,
-    ok: bool,
-    error: Option<String>,
-}
-
-impl Schedule {
-    fn interval(&self) -> String {
-        match self.interval_s {
-            3600 => "hour".to_owned(),
-            86_400 => "day".to_owned(),
-            seconds => span(seconds),
-        }
+fn interval(schedule: &Schedule) -> String {
+    match schedule.interval_s {
+        3600 => "hour".to_owned(),
+        86_400 => "day".to_owned(),
+        seconds => span(seconds),
     }
 }
 
-impl Run {
-    /// The name has the time and the cluster's id, so it identifies a backup wherever it was copied.
-    fn file_name(&self) -> Option<&str> {
-        self.location.as_deref()?.rsplit('/').next()
+fn size(backup: &LastBackup) -> String {
+    match backup.bytes {
+        0..1_048_576 => format!("{:.1} KiB", backup.bytes as f64 / 1024.0),
+        _ => format!("{:.1} MiB", backup.bytes as f64 / 1_048_576.0),
     }
+}
 
-    fn size(&self) -> String {
-        match self.bytes {
-            0..1_048_576 => format!("{:.1} KiB", self.bytes as f64 / 1024.0),
-            _ => format!("{:.1} MiB", self.bytes as f64 / 1_048_576.0),
-        }
-    }
-
-    const fn exact_size(&self) -> Count {
-        Count(self.bytes)
-    }
-
-    fn duration(&self) -> String {
-        super::or_dash(self.seconds.map(|seconds| format!("{seconds:.1} s")))
-    }
+/// The name has the time and the cluster's id, so it identifies a backup wherever it was copied.
+fn file_name(location: &str) -> &str {
+    location.rsplit_once('/').map_or(location, |(_, name)| name)
 }
 
 /// The evidence from the verification and from rehearsals that the last backup can be restored.
@@ -99,7 +50,7 @@ enum Proof {
 }
 
 impl Proof {
-    fn of(backups: &Backups) -> Self {
+    fn of(backups: &BackupStatus) -> Self {
         let state = backups.verdict.as_ref().map_or(VerdictState::Ok, |verdict| verdict.state);
         match (&backups.last_backup, &backups.last_rehearsal) {
             (None, _) => Self::NoBackup,
@@ -107,8 +58,8 @@ impl Proof {
             _ if matches!(state, VerdictState::Failed | VerdictState::Behind) => Self::Unrestorable,
             _ if state != VerdictState::Ok => Self::Unverified,
             (_, None) => Self::NotRehearsed,
-            (Some(backup), Some(rehearsal)) => match backup.file_name() {
-                Some(name) if rehearsal.file_name() == Some(name) => Self::Proven,
+            (Some(backup), Some(rehearsal)) => match backup.location.as_deref().map(file_name) {
+                Some(name) if file_name(&rehearsal.location) == name => Self::Proven,
                 None if rehearsal.time >= backup.time => Self::Unknown,
                 _ => Self::OtherBackup,
             },
@@ -139,7 +90,7 @@ impl Proof {
 #[derive(Template)]
 #[template(path = "cluster/backups.html")]
 struct View {
-    backups: Result<Backups, Failure>,
+    backups: Result<BackupStatus, Failure>,
     proof: Proof,
     /// The command that comes next.
     step: Command,
@@ -148,11 +99,9 @@ struct View {
 
 pub(super) async fn page(context: &Context) -> Outcome {
     let is_permitted = context.may("read", BACKUPS).await;
-    let data: Result<Value, _> = read(context, is_permitted, BACKUPS).await;
+    let backups = call_if(context, is_permitted, GET_BACKUP_STATUS.with(&BackupStatusQuery::default())).await;
     let mut report = Report::default();
-    let survey = Survey { backups: data.as_ref().ok().map(keyward_api::parse).transpose()?, ..Survey::default() };
-    keyward_doctor::check(&survey, &mut report);
-    let backups = data.and_then(|data| Ok(keyward_api::parse::<Backups>(&data)?));
+    keyward_doctor::check(&Survey { backups: backups.as_ref().ok().cloned(), ..Survey::default() }, &mut report);
     let proof = backups.as_ref().map_or(Proof::NoBackup, Proof::of);
 
     // The statement at the top of the page says the same as the findings that are left out here.
@@ -175,26 +124,30 @@ pub(super) async fn page(context: &Context) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use keyward_api::backup::Rehearsal;
 
     use super::*;
 
     #[test]
     fn only_a_rehearsal_of_the_same_file_proves_a_backup() {
-        let run = |time: &str, location: Option<&str>, ok: bool| json!({"time": time, "location": location, "ok": ok});
-        let scheduled = run("2", Some("s3://b/2.snap"), false);
-        let manual = run("2", None, false);
-        for (backup, rehearsal, proof) in [
-            (&Value::Null, run("3", Some("2.snap"), true), Proof::NoBackup),
-            (&scheduled, Value::Null, Proof::NotRehearsed),
-            (&scheduled, run("3", Some("/copy/2.snap"), true), Proof::Proven),
-            (&scheduled, run("3", Some("s3://b/2.snap"), false), Proof::Failed),
-            (&scheduled, run("3", Some("s3://b/1.snap"), true), Proof::OtherBackup),
-            (&manual, run("3", None, true), Proof::Unknown),
-            (&manual, run("1", None, true), Proof::OtherBackup),
+        let backup = |location: Option<&str>| {
+            Some(LastBackup { time: "2".into(), location: location.map(str::to_owned), ..LastBackup::default() })
+        };
+        let scheduled = || backup(Some("s3://b/2.snap"));
+        let run = |time: &str, location: &str, ok: bool| {
+            Some(Rehearsal { time: time.into(), location: location.into(), ok, ..Rehearsal::default() })
+        };
+        for (last_backup, last_rehearsal, proof) in [
+            (None, run("3", "2.snap", true), Proof::NoBackup),
+            (scheduled(), None, Proof::NotRehearsed),
+            (scheduled(), run("3", "/copy/2.snap", true), Proof::Proven),
+            (scheduled(), run("3", "s3://b/2.snap", false), Proof::Failed),
+            (scheduled(), run("3", "s3://b/1.snap", true), Proof::OtherBackup),
+            (backup(None), run("3", "copy.snap", true), Proof::Unknown),
+            (backup(None), run("1", "copy.snap", true), Proof::OtherBackup),
         ] {
-            let backups = keyward_api::parse(&json!({"last_backup": backup, "last_rehearsal": rehearsal})).unwrap();
-            assert_eq!(Proof::of(&backups), proof, "{backup} {rehearsal}");
+            let backups = BackupStatus { last_backup, last_rehearsal, ..BackupStatus::default() };
+            assert_eq!(Proof::of(&backups), proof, "{backups:?}");
         }
     }
 }

@@ -4,12 +4,15 @@
 //! findings.
 
 use askama::Template;
+use keyward_api::backup::BackupStatusQuery;
 use keyward_api::error::Code;
+use keyward_api::routes::backups::GET_BACKUP_STATUS;
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 use keyward_api::{deadlines, engines};
 use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
 use keyward_model::OrderBy as _;
 
-use super::{BACKUPS, MEMBERS, SEALS, denied, read};
+use super::{BACKUPS, MEMBERS, SEALS, call_if, denied, read};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
@@ -85,9 +88,12 @@ async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
 
     let mut errors = Vec::new();
     let mut note = |path: &str, failure: &Failure| errors.push(convert(path, failure));
-    let cluster = read(context, members, MEMBERS).await.inspect_err(|error| note(MEMBERS, error)).unwrap_or_default();
-    let backups = read(context, backups, BACKUPS).await.inspect_err(|error| note(BACKUPS, error)).ok();
-    let seals = read(context, seals, SEALS).await.inspect_err(|error| note(SEALS, error)).unwrap_or_default();
+    let cluster = call_if(context, members, LIST_CLUSTER_MEMBERS.with(&())).await;
+    let cluster = cluster.inspect_err(|error| note(MEMBERS, error)).unwrap_or_default();
+    let backups = call_if(context, backups, GET_BACKUP_STATUS.with(&BackupStatusQuery::default())).await;
+    let backups = backups.inspect_err(|error| note(BACKUPS, error)).ok();
+    let seals = call_if(context, seals, LIST_SEALS.with(&())).await;
+    let seals = seals.inspect_err(|error| note(SEALS, error)).unwrap_or_default();
     let seal = node.seal.clone();
     let mut passwords = keyward_api::backup::PasswordCheck::default();
     if seal.resumed || seal.is_recovered() {

@@ -3,12 +3,13 @@
 use askama::Template;
 use keyward_api::cluster::{Member, Members};
 use keyward_api::health::{Condition, Impact};
+use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 use keyward_api::seals::{KeyStatus, Seals};
 use keyward_api::status::SealStatus;
 use keyward_doctor::text::{round_trip, span};
 use keyward_model::OrderBy as _;
 
-use super::{MEMBERS, SEALS, or_dash, read};
+use super::{MEMBERS, SEALS, call_if, or_dash, read};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page};
@@ -45,8 +46,8 @@ impl Row {
         let is_unhealthy = conditions.iter().any(|condition| condition.impact() > Impact::Notice);
         let (tone, state) = match member.candidacy.as_deref() {
             _ if member.leader => (if is_unhealthy { "warn" } else { "ok" }, "leader"),
-            _ if member.missed_ca_rotation => ("bad", "must be replaced"),
-            _ if member.sealed == Some(true) => ("warn", "sealed"),
+            _ if member.has_missed_ca_rotation() => ("bad", "must be replaced"),
+            _ if member.is_sealed() => ("warn", "sealed"),
             Some("barred") if !member.is_replica() => ("warn", "cannot lead"),
             Some(_) if is_unhealthy => ("warn", "unhealthy"),
             _ if keyward_doctor::is_connected(member) => ("ok", "connected"),
@@ -75,7 +76,7 @@ impl Row {
 pub(super) async fn page(context: &Context) -> Outcome {
     let [members, seals, key] = context.permits([MEMBERS, SEALS, KEY].map(|path| ("read", path))).await;
     let seal: SealStatus = context.decode(Call::get("sys/seal-status")).await?;
-    let mut cluster: Result<Members, _> = read(context, members, MEMBERS).await;
+    let mut cluster = call_if(context, members, LIST_CLUSTER_MEMBERS.with(&())).await;
     if let Ok(cluster) = &mut cluster {
         cluster.members.order_by(|a, b| a.name.cmp(&b.name));
     }
@@ -83,7 +84,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let view = View {
         figures: figures(&seal, cluster.as_ref().ok()),
         members: cluster.map(|cluster| cluster.members.iter().map(Row::new).collect()),
-        seals: read(context, seals, SEALS).await.map(|seals| describe(&seals)),
+        seals: call_if(context, seals, LIST_SEALS.with(&())).await.map(|seals| describe(&seals)),
         key: read(context, key, KEY).await,
         seal,
     };
@@ -114,8 +115,8 @@ fn describe(seals: &Seals) -> Vec<String> {
             .zip(seal.shares.filter(|all| *all > 1))
             .map(|(needed, all)| format!(", {needed} of {all} shares"));
 
-        let retiring = if seal.retiring { " (retiring)" } else { "" };
-        let key = seal.key.as_ref().map(|key| format!(", key {key}"));
+        let retiring = if seal.retiring == Some(true) { " (retiring)" } else { "" };
+        let key = seal.key.get().map(|key| format!(", key {key}"));
         let failing: Vec<_> = seal
             .probes
             .iter()
