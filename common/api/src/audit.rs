@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use serde_with::skip_serializing_none;
 
+use crate::Hidden;
+
 /// An entry in the `data` of `GET sys/audit`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -156,7 +158,9 @@ pub struct ResolveRequest {
     /// A secret, by its URI or path.
     pub uri: Option<String>,
     /// A variable of that secret. `refs` are then those that records have in `variable_refs`.
-    pub key: Option<String>,
+    // The name is hashed, so it must keep all its bytes.
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub key: Option<Hidden>,
     /// The accessor of a token.
     pub accessor: Option<String>,
     /// A reference `rr1.…`.

@@ -1,15 +1,13 @@
 //! The messages of `/api/secrets`. The names of their schemas are those that generated clients have.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::SecretData;
 use crate::grants::GrantUse;
 use crate::sdk::CacheGuidance;
+use crate::{SecretData, SecretJson};
 
 /// A secret.
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,30 +66,6 @@ pub struct ValueByUri {
     pub cache: Option<CacheGuidance>,
 }
 
-/// A secret value of any JSON type. Its strings are wiped on drop.
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct AnyValue(Value);
-
-impl AnyValue {
-    /// The value in plaintext.
-    pub const fn expose(&self) -> &Value {
-        &self.0
-    }
-}
-
-impl fmt::Debug for AnyValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AnyValue(…)")
-    }
-}
-
-impl Drop for AnyValue {
-    fn drop(&mut self) {
-        crate::secret::wipe(&mut self.0);
-    }
-}
-
 /// A write request.
 #[skip_serializing_none]
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,7 +78,7 @@ pub struct Write {
     /// The whole value (an object, or a string to store under the key `value`), or the value of the key that the URI
     /// names.
     #[cfg_attr(test, schema(value_type = serde_json::Value))]
-    pub value: AnyValue,
+    pub value: SecretJson,
     /// Writes only if this is the current version; 0 if there must be none. With null it always writes.
     pub expected_version: Option<u32>,
 }
@@ -249,7 +223,7 @@ pub struct SearchQuery {
 pub struct Bulk {
     /// Each has an `op` and its members, as in `POST /v1/bulk`.
     #[cfg_attr(test, schema(min_items = 1, max_items = 200, value_type = Vec<Object>))]
-    pub operations: Vec<AnyValue>,
+    pub operations: Vec<SecretJson>,
     /// Runs the remaining operations when one is rejected or fails.
     #[serde(default)]
     pub continue_on_error: bool,
@@ -306,7 +280,7 @@ pub struct Rotate {
     pub uri: String,
     /// The new value of the key, or an object with the keys that change.
     #[cfg_attr(test, schema(value_type = serde_json::Value))]
-    pub value: AnyValue,
+    pub value: SecretJson,
     /// The purpose, for rules and the audit log, or null.
     pub purpose: Option<String>,
 }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_api::Hidden;
 use keyward_api::audit::{ResolveRequest, Resolved, ResolvedToken};
 use keyward_api::routes::audit::{GET_AUDIT_SINKS, RESOLVE_AUDIT_NAMES};
 use keyward_audit::search::RESOLVE_ACTION;
@@ -128,7 +129,7 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
                 .map_err(|_| Refusal::malformed("the ARN is malformed or of another tenant"))?;
         }
         warnings.extend(check_name(context, uri)?);
-        resolved.refs = references_of(context, uri, key.as_deref())?;
+        resolved.refs = references_of(context, uri, key.as_ref().map(Hidden::expose))?;
         requested.extend(resolved.refs.first().cloned());
 
         // Records name the secret of `PATH#KEY`. The whole text can be the name of a secret too.

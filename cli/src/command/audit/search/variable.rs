@@ -1,5 +1,6 @@
 //! `audit search -variable`: chooses the changes of one variable among the records of its secret.
 
+use keyward_api::Hidden;
 use keyward_api::audit::ResolveRequest;
 use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
 use keyward_model::event::EventKind;
@@ -54,7 +55,7 @@ pub(super) fn locate(session: &mut Session, name: &str) -> Result<(String, Strin
 impl ChangeFilter {
     /// Asks the server for the references of the variable.
     pub(super) fn new(session: &Session, secret: &str, key: &str) -> Result<Self, CliError> {
-        let request = ResolveRequest { key: Some(key.to_owned()), ..ResolveRequest::of_secret(secret) };
+        let request = ResolveRequest { key: Some(Hidden::new(key)), ..ResolveRequest::of_secret(secret) };
         let found = session.client()?.plain().call(&RESOLVE_AUDIT_NAMES.with(&request))?;
         Ok(Self { references: found.refs, uncertain: 0 })
     }

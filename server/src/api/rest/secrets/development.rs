@@ -1,67 +1,33 @@
 //! Routes of a development server only: its audit records, and single keys of YAML files.
 
-use http::{Extensions, Method, StatusCode};
-use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Query, Subrequest, Subresponse};
+use http::{Method, StatusCode};
+use keyward_api::audit::{Records, RecordsQuery};
+use keyward_api::routes::audit::LIST_AUDIT_RECORDS;
+use keyward_core::pipeline::router::{EarlyExit, Subrequest, Subresponse};
 use keyward_model::SecretUri;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use crate::api::rest::Development;
+use crate::api::rest::{Caller, Outcome, Reply};
 
-/// All routes.
-pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::new().routes(routes!(audit))
-}
-
-/// Parameters of a request for audit records.
-#[derive(Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-struct Newest {
-    /// The number of records: 1 to 1000; defaults to 100.
-    limit: Option<u16>,
-}
-
-/// Audit records.
-#[derive(Serialize, ToSchema)]
-struct Records {
-    /// The records, the newest first.
-    #[schema(value_type = Vec<Object>)]
-    records: Value,
-}
-
-/// Shows the newest audit records. Only a development server has this route.
-#[utoipa::path(
-    get,
-    path = "/audit",
-    params(Newest),
-    responses((status = 200, description = "The records", body = Records))
-)]
-async fn audit(dispatcher: Dispatcher, Query(newest): Query<Newest>) -> Result<axum::Json<Records>, EarlyExit> {
-    let query = newest.limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();
-    let mut response =
-        dispatcher.dispatch(Subrequest::new(Method::GET, format!("audit/records{query}"))).await?.json()?;
-    Ok(axum::Json(Records { records: response["data"]["records"].take() }))
+pub(super) async fn audit(caller: Caller, query: RecordsQuery) -> Outcome<Records> {
+    Ok(Reply::ok(&caller.call(LIST_AUDIT_RECORDS.with(&query)).await?))
 }
 
 /// Whether a request is for one key of a YAML file on a development server.
-pub(super) fn is_yaml_key(extensions: &Extensions, uri: &SecretUri) -> bool {
-    extensions.get::<Development>().is_some() && uri.scheme() == "yaml" && uri.key().is_some()
+pub(super) fn is_yaml_key(caller: &Caller, uri: &SecretUri) -> bool {
+    caller.is_development && uri.scheme() == "yaml" && uri.key().is_some()
 }
 
 /// Sends the body of a patch. If there is no such secret, creates it.
 pub(super) async fn patch_or_create(
-    dispatcher: &Dispatcher,
+    caller: &Caller,
     uri: &SecretUri,
     mut body: Value,
 ) -> Result<Subresponse, EarlyExit> {
-    match dispatcher.dispatch(Subrequest::secret(Method::PATCH, "data", uri).with_body(body.clone())).await {
+    match caller.send(Subrequest::secret(Method::PATCH, "data", uri).with_body(body.clone())).await {
         Err(EarlyExit::Response(response)) if may_create(&response, &body) => {
             body["options"] = json!({ "cas": 0 });
-            dispatcher.dispatch(Subrequest::secret(Method::POST, "data", uri).with_body(body)).await
+            caller.send(Subrequest::secret(Method::POST, "data", uri).with_body(body)).await
         }
         patched => patched,
     }
@@ -72,13 +38,9 @@ fn may_create(response: &Subresponse, body: &Value) -> bool {
 }
 
 /// Removes one key, if it exists.
-pub(super) async fn remove_key(
-    dispatcher: &Dispatcher,
-    uri: &SecretUri,
-    key: String,
-) -> Result<Subresponse, EarlyExit> {
+pub(super) async fn remove_key(caller: &Caller, uri: &SecretUri, key: String) -> Result<Subresponse, EarlyExit> {
     let patch = Subrequest::secret(Method::PATCH, "data", uri).with_body(json!({ "data": { key: null } }));
-    match dispatcher.dispatch(patch).await {
+    match caller.send(patch).await {
         Err(EarlyExit::Response(response)) if response.status == StatusCode::NOT_FOUND => {}
         patched => drop(patched?),
     }

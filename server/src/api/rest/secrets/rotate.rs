@@ -1,69 +1,28 @@
 //! The route that rotates a secret in one step.
 
-use http::{Method, StatusCode};
-use keyward_api::rotations::{Rotation, State};
+use http::StatusCode;
+use keyward_api::Null;
+use keyward_api::by_uri::{Rotate, Rotated};
+use keyward_api::rotations::{Rotation, StartRequest, State, Strategy};
+use keyward_api::routes::rotations::START_ROTATION;
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Subrequest};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+use keyward_core::pipeline::router::EarlyExit;
+use keyward_core::request::input::invalid;
 
-/// All routes.
-pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::new().routes(routes!(rotate))
-}
+use crate::api::rest::{Caller, Outcome, Reply};
 
-/// A request to rotate.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct Rotate {
-    /// The URI of the secret. It must name a key if the secret has several and `value` is a string.
-    #[schema(example = "keyward+kv2://secret/prod/app/db#password")]
-    uri: String,
-    /// The new value of the key, or an object with the keys that change.
-    value: Value,
-    /// The purpose, for rules and the audit log.
-    purpose: Option<String>,
-}
+pub(super) async fn rotate(caller: Caller, rotate: Rotate) -> Outcome<Rotated> {
+    let value = keyward_api::parse_text(rotate.value.expose().get(), Null::OnlyInOption);
+    let call = START_ROTATION.with(&StartRequest {
+        uri: Some(rotate.uri.clone()),
+        value: value.map_err(|_| invalid("`value` must be a string or an object"))?,
+        purpose: rotate.purpose,
+        strategy: Some(Strategy::GenerateOnly),
+        auto_promote: Some(true),
+        ..StartRequest::default()
+    });
 
-/// A rotation that was started.
-#[derive(Serialize, ToSchema)]
-struct Rotated {
-    uri: String,
-    /// Its id below `/v1/rotations`.
-    rotation_id: String,
-    state: String,
-    /// The new version; null until an external store has confirmed it.
-    version: Option<u64>,
-    /// The version that stays readable during the overlap.
-    previous_version: u64,
-}
-
-/// Replaces a value by a rotation that is promoted at once.
-#[utoipa::path(
-    post,
-    path = "/rotate",
-    request_body = Rotate,
-    responses(
-        (status = 200, description = "The new version is current", body = Rotated),
-        (status = 202, description = "An external store has not confirmed it yet; the server keeps trying", body = Rotated)
-    )
-)]
-async fn rotate(
-    dispatcher: Dispatcher,
-    Json(rotate): Json<Rotate>,
-) -> Result<(StatusCode, axum::Json<Rotated>), EarlyExit> {
-    let mut body = json!({ "uri": rotate.uri, "strategy": "generate_only", "auto_promote": true });
-    body["value"] = rotate.value;
-    if let Some(purpose) = rotate.purpose {
-        body["purpose"] = json!(purpose);
-    }
-
-    let response = dispatcher.dispatch(Subrequest::new(Method::POST, "rotations").with_body(body)).await?;
-    let rotation: Rotation = keyward_api::parse(&response.json()?)
-        .map_err(|_| Refusal::internal("a response to a router is no rotation"))?;
+    let rotation = caller.call(call).await?;
     let status = match rotation.entered(State::Promoted) {
         Some(_) => StatusCode::OK,
         None if rotation.state.is_final() => {
@@ -75,5 +34,5 @@ async fn rotate(
 
     let Rotation { id: rotation_id, state, to_version: version, from_version: previous_version, .. } = rotation;
     let state = state.name().to_owned();
-    Ok((status, axum::Json(Rotated { uri: rotate.uri, rotation_id, state, version, previous_version })))
+    Ok(Reply::new(status, &Rotated { uri: rotate.uri, rotation_id, state, version, previous_version }))
 }
