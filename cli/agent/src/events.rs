@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use keyward_api::events::EventQuery;
 use keyward_model::OsEntropy;
 use keyward_sdk::Error;
 use keyward_sdk::time::Backoff;
@@ -26,7 +27,7 @@ pub(super) fn listen(state: &State) {
             continue;
         }
 
-        match token.client.events(&[], last.as_deref()) {
+        match token.client.events(&EventQuery::default(), last.as_deref()) {
             Ok(stream) => {
                 tracing::debug!("listening for changes");
                 has_warned = false;
@@ -41,7 +42,7 @@ pub(super) fn listen(state: &State) {
                 for event in stream {
                     backoff.reset();
                     let change = event.change().as_ref().and_then(Change::of);
-                    let keeps_rights = event.change().is_some_and(|change| change.revalidate);
+                    let keeps_rights = event.change().is_some_and(|change| change.revalidate == Some(true));
                     last = event.id.or(last);
 
                     if let Some(change) = change {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
-use keyward_api::sdk::{HOLDS_MAX, Held, REPORT_PATH, RESOLVE_HEADER, Report};
+use keyward_api::routes::sdk::REPORT_CLIENT_STATE;
+use keyward_api::sdk::{HOLDS_MAX, Held, RESOLVE_HEADER, Report};
 use keyward_model::{Id, OsEntropy, secret_uri};
 use keyward_sdk::time::{jitter, now, pause};
 use keyward_sdk::{Client, Error};
@@ -121,7 +122,7 @@ impl Sender {
         self.accepted = None;
         self.report.holds = self.holds(&client.plain(), versions)?;
         self.report.sequence += 1;
-        client.plain().with_header(RESOLVE_HEADER, "true").post(REPORT_PATH, &self.report)?;
+        client.plain().with_header(RESOLVE_HEADER, "true").call(&REPORT_CLIENT_STATE.with(&self.report))?;
         self.accepted = Some((now(), versions.clone()));
 
         // More may have been counted while the report was on its way.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-use keyward_api::events::{ChangeEvent, EventKind};
+use keyward_api::events::{EventDetails, EventKind};
 use keyward_model::Secret;
 use keyward_model::secret_uri::unescape;
 use keyward_sdk::{Client, Error};
@@ -102,8 +102,8 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub(super) fn of(event: &ChangeEvent) -> Option<Self> {
-        match (event.kind, event.path().as_deref().and_then(|name| name.split_once('/'))) {
+    pub(super) fn of(event: &EventDetails) -> Option<Self> {
+        match (event.known_kind(), event.path().as_deref().and_then(|name| name.split_once('/'))) {
             (EventKind::LeaseRevoked, _) => Some(Self::Leases),
             (_, Some((mount, path))) => Some(Self::Secret { mount: mount.to_owned(), path: path.to_owned() }),
             (EventKind::Other, None) => None,
@@ -234,7 +234,7 @@ mod tests {
             ("keyward+kv2://secret/a%20b", "keyward+kv2://secret/a%20b", true),
             ("keyward+db://team/db/web", "team/db/static-creds/web", true),
         ] {
-            let change = Change::of(&ChangeEvent { uri: Some(uri.to_owned()), ..ChangeEvent::default() }).unwrap();
+            let change = Change::of(&EventDetails { uri: Some(uri.to_owned()), ..EventDetails::default() }).unwrap();
             assert_eq!(change.affects(read), is_affected, "{read}");
             assert!(!Change::Leases.affects(read));
         }

@@ -3,17 +3,16 @@
 //! Readers get `current`, `previous` follows it, and users set `next` and custom aliases. Moving an alias is a
 //! compare-and-set: of two concurrent moves, one fails.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
 use keyward_api::error::Code;
-use keyward_api::kv::Aliases;
+use keyward_api::kv::{AliasMove, Aliases};
 use keyward_api::mounts::MOUNT_LOOKUP;
-use keyward_api::parse;
+use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
 use keyward_model::OrderBy as _;
 use keyward_model::text::{printable, quoted};
+use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Refusal};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
@@ -81,10 +80,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let (path, name) = paths(&client, &arguments.name)?;
-    let body = fetch(&client, &path)?;
+    let secret = locate(&client, &arguments.name)?;
+    let name = secret.name();
     let alias = arguments.alias.as_str();
-    let Some(version) = aliases(&body)?.remove(alias) else {
+    let Some(version) = fetch(&client, &secret)?.aliases.remove(alias) else {
         return Err(CliError::Absent(
             format!("`{name}` has no alias `{alias}`"),
             Some(format!("list them: `keyward alias list {name}`")),
@@ -100,33 +99,29 @@ fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
 
 fn list(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let (path, _) = paths(&client, name)?;
-    let body = fetch(&client, &path)?;
-    let mut pairs: Vec<_> = aliases(&body)?.into_iter().collect();
+    let found = fetch(&client, &locate(&client, name)?)?;
+    let mut pairs: Vec<_> = found.aliases.clone().into_iter().collect();
     // Built-in aliases first, in lifecycle order.
     let rank = |alias: &str| ["next", "current", "previous"].iter().position(|known| *known == alias).unwrap_or(3);
     pairs.order_by(|(a, _), (b, _)| rank(a).cmp(&rank(b)).then(a.cmp(b)));
     let rows = pairs.iter().map(|(alias, version)| vec![alias.clone(), version.to_string()]);
-    session.output.rows(unwrapped(&body), &["Alias", "Version"], rows)
+    session.output.rows(&json!(found), &["Alias", "Version"], rows)
 }
 
 fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let (path, name) = paths(&client, &arguments.name)?;
+    let secret = locate(&client, &arguments.name)?;
+    let name = secret.name();
     let alias = arguments.alias.as_str();
     let expected = match arguments.from {
         Some(From::Nothing) => None,
         Some(From::Version(version)) => Some(version),
-        None => aliases(&fetch(&client, &path)?)?.remove(alias),
+        None => fetch(&client, &secret)?.aliases.remove(alias),
     };
 
-    let mut body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
     let response = arguments.force.send(|force| {
-        // A policy may permit only the other parameters.
-        if force {
-            body["force"] = true.into();
-        }
-        client.post(&path, &body)
+        let request = AliasMove { force: force.then_some(true), ..AliasMove::new(alias, arguments.version, expected) };
+        client.send_encoded(&MOVE_KV_ALIAS.at(secret.parts(), &request).request)
     });
     let response = response.map_err(|error| explain_race(error, &name, alias, expected))?;
     session.output.warnings(&response.body);
@@ -134,8 +129,8 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
     session.output.print_status(&format!("{alias} of {name}: {from} → version {}", arguments.version))
 }
 
-/// The path of the aliases, and the secret's name.
-fn paths(client: &Client, name: &Name) -> Result<(String, String), CliError> {
+/// Finds a secret that can have aliases.
+fn locate(client: &Client, name: &Name) -> Result<SecretPath, CliError> {
     let location = name.locate(client)?.versioned()?;
     let name = location.name();
     if location.has_scheme && is_in_another_store(client, &name)? {
@@ -145,7 +140,7 @@ fn paths(client: &Client, name: &Name) -> Result<(String, String), CliError> {
             Some(format!("to go back to an earlier version: `keyward kv rollback -version=N {name}`")),
         ));
     }
-    Ok((location.below("aliases"), name))
+    Ok(location)
 }
 
 /// The scheme does not tell, because a mount keeps it after its migration.
@@ -154,21 +149,10 @@ fn is_in_another_store(client: &Client, name: &str) -> Result<bool, CliError> {
     Ok(mount.is_some_and(|mount| mount.body["data"]["provider"].is_string()))
 }
 
-fn fetch(client: &Client, path: &str) -> Result<Value, CliError> {
-    match client.get(path, &[])? {
-        Some(response) if response.status < 300 => Ok(response.body),
-        _ => Err(CliError::Absent(format!("no aliases found at `{path}`: is there such a secret?"), None)),
-    }
-}
-
-/// The payload of a response, with or without Vault's envelope.
-fn unwrapped(body: &Value) -> &Value {
-    if body["data"].is_object() { &body["data"] } else { body }
-}
-
-fn aliases(body: &Value) -> Result<BTreeMap<String, u64>, CliError> {
-    let Aliases { aliases } = parse(unwrapped(body))?;
-    Ok(aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect())
+fn fetch(client: &Client, secret: &SecretPath) -> Result<Aliases, CliError> {
+    let call = LIST_KV_ALIASES.at(secret.parts(), &());
+    let absent = || format!("no aliases found at `{}`: is there such a secret?", call.request.path());
+    client.find(&call)?.ok_or_else(|| CliError::Absent(absent(), None))
 }
 
 fn explain_race(error: CliError, name: &str, alias: &str, expected: Option<u64>) -> CliError {

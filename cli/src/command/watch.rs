@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use keyward_agent::has_token_ended;
-use keyward_api::events::EventDetails;
+use keyward_api::events::{EventDetails, EventQuery};
 use keyward_api::parse;
 use keyward_model::text::printable;
 use keyward_sdk::time::pause;
@@ -46,8 +46,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let mut client = client.plain();
     let has_login = session.take_login().is_some();
 
-    let mut query: Vec<(&str, &str)> = prefix.iter().map(|prefix| ("prefix", prefix.as_str())).collect();
-    query.extend(arguments.types.as_deref().map(|types| ("types", types)));
+    let query = EventQuery { prefix, types: arguments.types.clone() };
     let mut last = arguments.after.clone();
     let mut is_lost = false;
     let mut stream = client.events(&query, last.as_deref())?;

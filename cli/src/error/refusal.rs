@@ -184,7 +184,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     }
 
     // A policy for this path itself would have no effect.
-    if let Some(secret) = refusal.path.strip_prefix("sys/readers/") {
+    if let Some([secret]) = keyward_api::routes::secrets::LIST_READERS.captures(&refusal.path) {
         return (
             format!("{token} may not see the readers of `{secret}`"),
             vec!["this needs a mount with KV version 2 paths, and `read` on the secret's metadata".into()],

@@ -169,7 +169,7 @@ fn wrap_ttl_applies_only_to_the_main_request() {
         .on(&format!("PATCH {data}"), 200, wrapped.clone())
         .on("GET /v1/secret/metadata/app/db?destroyed_by=true", 200, wrapped.clone())
         .on("GET /v1/secret/metadata/app/db?list=true", 200, wrapped.clone())
-        .on("GET /v1/secret/aliases/app/db", 200, json!({"aliases": {"current": 2}}))
+        .on("GET /v1/secret/aliases/app/db", 200, json!({"data": {"aliases": {"current": 2}, "secret_id": "x"}}))
         .on("GET /v1/sys/mounts", 200, wrapped.clone())
         .on("GET /v1/sys/policies/acl?list=true", 200, wrapped.clone())
         .on("GET /v1/sys/policies/acl/app", 200, wrapped.clone())
@@ -361,7 +361,7 @@ fn metadata_sends_only_what_was_given() {
 
 #[test]
 fn aliases_move_by_compare_and_swap() {
-    let aliases = json!({"aliases": {"current": 2, "previous": 1, "canary": 3}, "secret_id": "x"});
+    let aliases = json!({"data": {"aliases": {"current": 2, "previous": 1, "canary": 3}, "secret_id": "x"}});
     let server =
         kv().on("GET /v1/secret/aliases/app/db", 200, aliases).on("POST /v1/secret/aliases/app/db", 204, Value::Null);
     let list = server.run(&["alias", "list", "secret/app/db"], "").expect(0).out;
@@ -376,7 +376,8 @@ fn aliases_move_by_compare_and_swap() {
         assert_eq!(body, json!({"alias": "current", "version": 3, "expected_previous_version": expected}));
     }
     let error_body = json!({"errors": ["alias does not point to the expected version"]});
-    let raced = kv().on("GET /v1/secret/aliases/app/db", 200, json!({"aliases": {"current": 2}}));
+    let raced =
+        kv().on("GET /v1/secret/aliases/app/db", 200, json!({"data": {"aliases": {"current": 2}, "secret_id": "x"}}));
     let raced = raced.on("POST /v1/secret/aliases/app/db", 400, error_body);
     assert!(
         raced.run(&["alias", "set", "-from=1", "secret/app/db", "current", "3"], "").expect(2).err.contains("moved")

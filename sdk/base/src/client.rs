@@ -38,7 +38,6 @@ pub use self::fault::diagnose;
 use self::fault::is_https_required;
 pub use self::header::header_value;
 use self::header::token_header;
-pub(crate) use self::native::READ_PATH;
 pub use self::patience::Patience;
 pub use self::relay::{Relay, RelayBody};
 pub use self::step_up::{StepUp, StepUpOutcome};

@@ -4,7 +4,8 @@ use std::io::Read;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use keyward_api::events::ChangeEvent;
+use keyward_api::events::{EventDetails, EventQuery};
+use keyward_api::routes::events::WATCH_EVENTS;
 use serde_json::Value;
 
 use crate::sse::{Message, Parser};
@@ -16,18 +17,19 @@ const IDLE_MAX: Duration = Duration::from_secs(45);
 const EVENTS_AHEAD_MAX: usize = 256;
 
 impl Client {
-    /// Subscribes to changes, starting after the event `after` if given. `query` may have `prefix` and `types`. The iterator
-    /// ends when the connection closes or falls silent.
+    /// Subscribes to changes, starting after the event `after` if given. The iterator ends
+    /// when the connection closes or falls silent.
     ///
     /// # Errors
     /// As [`Client::open`].
     pub fn events(
         &self,
-        query: &[(&str, &str)],
+        query: &EventQuery,
         after: Option<&str>,
     ) -> Result<impl Iterator<Item = Event> + use<>, Error> {
         self.find_node()?;
-        self.open("events", query, after.map(|id| ("last-event-id", id))).map(events)
+        let request = WATCH_EVENTS.with(query).request;
+        self.open(&request.path(), &request.query_pairs(), after.map(|id| ("last-event-id", id))).map(events)
     }
 }
 
@@ -60,10 +62,9 @@ fn events(mut stream: impl Read + Send + 'static) -> impl Iterator<Item = Event>
 
 impl Event {
     /// The typed form of `data`.
-    pub fn change(&self) -> Option<ChangeEvent> {
+    pub fn change(&self) -> Option<EventDetails> {
         // An event that cannot be read may be about any secret.
-        let resync = ChangeEvent { kind: keyward_api::events::EventKind::Resync, ..ChangeEvent::default() };
-        Some(keyward_api::parse(self.data.as_ref()?).unwrap_or(resync))
+        Some(keyward_api::parse(self.data.as_ref()?).unwrap_or_else(|_| EventDetails::resync()))
     }
 }
 

@@ -48,6 +48,11 @@ impl SecretPath {
         join(&[&self.mount, prefix, &self.path])
     }
 
+    /// The mount and the path within it, as the wildcards of a route.
+    pub fn parts(&self) -> [&str; 2] {
+        [self.mount.trim_matches('/'), self.path.trim_matches('/')]
+    }
+
     /// The path where the value is read and written.
     pub fn value(&self) -> String {
         match self.engine {

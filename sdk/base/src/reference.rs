@@ -2,12 +2,12 @@
 
 use keyward_api::error::Code;
 use keyward_api::leases::{IssueRequest, IssuedLease};
+use keyward_api::reads::ReadRequest;
 use keyward_api::routes::leases::ISSUE_LEASE;
-use keyward_api::sdk::{CacheGuidance, RESOLVE_HEADER};
+use keyward_api::sdk::RESOLVE_HEADER;
 use keyward_model::secret_uri::{Form, Pointer, SecretUri, Selector, escape, unescape};
 use serde_json::{Value, json};
 
-use crate::client::READ_PATH;
 use crate::kv::{Engine, SecretPath};
 use crate::{Client, Error, Response};
 
@@ -148,18 +148,16 @@ impl Reference {
     /// # Errors
     /// As [`Client::post`].
     pub fn read_value(&self, client: &Client, purpose: Option<&str>) -> Result<NativeRead, Error> {
-        let mut request = json!({ "uri": self.uri() });
-        if let Some(purpose) = purpose {
-            request["purpose"] = purpose.into();
-        }
-
-        let Response { status, body } = self.client(client).send_read(READ_PATH, &request)?;
-        let data = value_of(&body)?;
-        let scheme = body["uri"].as_str().and_then(|uri| uri.split("://").next()).unwrap_or_default();
-        let version = body["version"].as_u64();
-        let expiry = body["expiresAt"].as_str();
-        let cache: CacheGuidance = keyward_api::parse(&body["cache"]).unwrap_or_default();
-        let has_events = scheme == LOCAL_SCHEME && expiry.is_none() && cache.ttl_seconds >= Some(FULL_CACHE_TTL_S);
+        let reply = self.client(client).send_read(&ReadRequest::of(self.uri(), purpose))?;
+        let status = reply.response.status;
+        let read = reply.message;
+        let data = read.data.as_ref().and_then(|data| serde_json::to_value(data).ok());
+        let data = data.ok_or_else(|| Error::Unexpected("it holds no value".into()))?;
+        let scheme = read.uri.split("://").next().unwrap_or_default();
+        let version = read.version;
+        let expiry = read.expires_at.as_deref();
+        let ttl = read.cache.and_then(|cache| cache.ttl_seconds);
+        let has_events = scheme == LOCAL_SCHEME && expiry.is_none() && ttl >= Some(FULL_CACHE_TTL_S);
         let is_flat = is_role(scheme) || (version.is_none() && !matches!(scheme, "yaml" | "file"));
         let engine = if is_flat { Engine::V1 } else { Engine::V2 };
 
@@ -167,7 +165,7 @@ impl Reference {
             Engine::V1 => json!({ "data": data }),
             Engine::V2 => json!({ "data": { "data": data, "metadata": {
                 "version": version,
-                "created_time": body["created"],
+                "created_time": read.created,
                 "deletion_time": expiry.unwrap_or_default(),
                 "destroyed": false,
             } } }),
@@ -269,8 +267,4 @@ impl Reference {
 
 fn is_role(scheme: &str) -> bool {
     scheme.ends_with("+db") || scheme.ends_with("+aws")
-}
-
-fn value_of(body: &Value) -> Result<&Value, Error> {
-    body.get("data").filter(|data| data.is_object()).ok_or_else(|| Error::Unexpected("it holds no value".into()))
 }

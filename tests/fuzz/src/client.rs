@@ -6,7 +6,7 @@
 mod bench;
 
 use http::HeaderValue;
-use keyward_api::events::{ChangeEvent, EventDetails};
+use keyward_api::events::EventDetails;
 use keyward_api::kv::SecretMetadata;
 use keyward_api::mounts::MountTable;
 use keyward_api::replay::Replay;
@@ -41,7 +41,7 @@ pub(crate) fn api_response(bytes: &[u8]) {
     drop([400, 401, 403, 404, 409, 500, 503].map(|status| ErrorDetails::of_body(status, &body)));
     drop(parse::<Replay>(&body).map(|replay| replay.lines(3)));
     drop((parse::<MountTable>(&body), parse::<SecretMetadata>(&body)));
-    drop((parse::<ChangeEvent>(&body), parse::<EventDetails>(&body)));
+    drop(parse::<EventDetails>(&body).map(|event| event.path()));
 }
 
 /// A warning that is too short to be truncated reads back as it was written.

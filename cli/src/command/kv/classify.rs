@@ -1,13 +1,13 @@
 //! `kv classify`: corrects which keys count as credentials.
 
 use clap::Args;
+use keyward_api::key_classes::{KeyClass, KeyClassRequest, KeyCorrection};
+use keyward_api::routes::secrets::{LIST_KEY_CLASSES, SET_KEY_CLASS};
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
-
-const PATH: &str = "sys/key-classes";
 
 /// Arguments of `kv classify`.
 #[derive(Args)]
@@ -30,28 +30,27 @@ pub(crate) struct Classify {
 pub(super) fn classify(session: &mut Session, arguments: &Classify) -> Result<(), CliError> {
     let (class, effect) = match arguments {
         Classify { setting: true, .. } => {
-            ("setting", "a setting, unless it has a private key or a URL with a password")
+            (KeyClass::Setting, "a setting, unless it has a private key or a URL with a password")
         }
-        Classify { credential: true, .. } => ("credential", "a credential"),
-        Classify { reset: true, .. } => ("automatic", "judged by its name and value"),
+        Classify { credential: true, .. } => (KeyClass::Credential, "a credential"),
+        Classify { reset: true, .. } => (KeyClass::Automatic, "judged by its name and value"),
         _ => return list(session),
     };
 
     let client = session.client()?.plain();
     for name in &arguments.names {
-        client.put(PATH, &json!({ "name": name, "class": class }))?;
+        client.call(&SET_KEY_CLASS.with(&KeyClassRequest { name: name.clone(), class }))?;
         session.output.print_status(&format!("in every secret, {} is now {effect}", printable(name)))?;
     }
     Ok(())
 }
 
 fn list(session: &mut Session) -> Result<(), CliError> {
-    let body = session.client()?.plain().get_body(PATH, &[])?;
-    let corrections = &body["data"]["corrections"];
-    let row = |it: &Value| ["name", "class", "set_by", "set_at"].map(|at| printable(it[at].as_str().unwrap_or("")));
-    let rows: Vec<_> = corrections.as_array().into_iter().flatten().map(|it| row(it).to_vec()).collect();
+    let corrections = session.client()?.plain().call(&LIST_KEY_CLASSES.with(&()))?.corrections;
+    let row = |it: &KeyCorrection| [it.name.as_str(), it.class.name(), &it.set_by, &it.set_at].map(printable).to_vec();
+    let rows: Vec<_> = corrections.iter().map(row).collect();
     if rows.is_empty() {
         return Err(CliError::Absent("no name of a key is corrected".into(), None));
     }
-    session.output.rows(corrections, &["Name", "Class", "Set by", "Set at"], &rows)
+    session.output.rows(&json!(corrections), &["Name", "Class", "Set by", "Set at"], &rows)
 }

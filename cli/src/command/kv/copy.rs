@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use keyward_api::bulk::{BulkResponse, OperationResult, SearchRequest};
+use keyward_api::Nullable;
+use keyward_api::bulk::{BulkResponse, OperationResult, SearchRequest, Stage, Status};
+use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest};
 use keyward_api::error::Code;
-use keyward_api::parse;
+use keyward_api::routes::bulk::RUN_BULK;
 use keyward_model::text::{printable, quoted};
-use keyward_sdk::{Client, Error, Response};
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::{CliError, explain};
-use crate::shared::body::given;
 use crate::shared::confirm::Force;
 use crate::shared::kv::Name;
 use crate::shared::kv::operation::search;
@@ -68,32 +69,35 @@ pub(crate) struct Transfer {
 
 /// `kv copy`.
 pub(super) fn copy(session: &mut Session, arguments: &Copy) -> Result<(), CliError> {
-    let all = arguments.all_versions;
-    let more = json!({ "op": "copy", "all_versions": all, "custom_metadata": all });
-    run(session, &arguments.way, &Operation { operation: more, did: "copied", to_do: "copy" })
+    let all_versions = arguments.all_versions;
+    run(session, &arguments.way, &Operation { is_move: false, all_versions, did: "copied", to_do: "copy" })
 }
 
 /// `kv move`.
 pub(super) fn move_secrets(session: &mut Session, arguments: &Transfer) -> Result<(), CliError> {
-    run(session, arguments, &Operation { operation: json!({ "op": "move" }), did: "moved", to_do: "move" })
+    run(session, arguments, &Operation { is_move: true, all_versions: false, did: "moved", to_do: "move" })
 }
 
 /// The operation to apply to each secret, with its verbs for messages.
 struct Operation {
-    operation: Value,
+    is_move: bool,
+    /// Whether a copy takes all versions and the labels, as a move always does.
+    all_versions: bool,
     did: &'static str,
     to_do: &'static str,
 }
 
 impl Operation {
-    fn of(&self, transfer: &Transfer, from: &str, to: &str) -> Value {
-        let mut operation = self.operation.clone();
-        (operation["from"], operation["to"]) = (from.into(), to.into());
-        if transfer.overwrite {
-            // Null accepts any version. The default, 0, accepts only a new secret.
-            operation["expected_version"] = Value::Null;
+    fn of(&self, transfer: &Transfer, from: &str, to: &str) -> BulkOperation {
+        let from = from.to_owned();
+        let to = to.to_owned();
+        // Null accepts any version. The default, 0, accepts only a new secret.
+        let expected_version = if transfer.overwrite { Nullable::Present(None) } else { Nullable::Absent };
+        if self.is_move {
+            return BulkMove { from, to, custom_metadata: None, expected_version }.into();
         }
-        operation
+        let all_versions = self.all_versions;
+        BulkCopy { from, to, all_versions, custom_metadata: Some(all_versions), expected_version }.into()
     }
 }
 
@@ -105,7 +109,7 @@ fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result
 
     let name = Name::of(&transfer.from);
     let is_of_project = name.is_of_project(session);
-    let is_move = action.operation["op"] == "move";
+    let is_move = action.is_move;
     let of_source = if is_move { transfer.force } else { Force::GIVEN };
     let from = if is_of_project {
         Some(name.existing_variable(session, of_source)?)
@@ -113,7 +117,7 @@ fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result
         Variable::find(session, &client, &name)?
     };
     let Some(from) = from else { return one(session, &client, transfer, action) };
-    if action.operation["all_versions"] == true {
+    if action.all_versions {
         return Err(CliError::Usage("-all-versions takes a whole secret".into()));
     }
 
@@ -130,17 +134,16 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let at = |name: &str| secret::pointer(client, secret::whole(name)?);
     let from = at(&transfer.from)?;
     let to = at(&transfer.to)?;
-    let operations = [action.of(transfer, &from.to_string(), &to.to_string())];
-    let response = transfer.force.send(|force| match post(client, &operations, force, false) {
+    let operations = || vec![action.of(transfer, &from.to_string(), &to.to_string())];
+    let response = transfer.force.send(|force| match post(client, operations(), force, false) {
         // Nothing ran. As the result of its operation, the refusal comes with its reason.
         Err(Error::Refused(refusal)) if refusal.is(Code::PROVIDER_NOT_SUPPORTED) => {
-            post(client, &operations, force, true)
+            post(client, operations(), force, true)
         }
         response => response,
     })?;
 
-    let raw = response.parse::<BulkResponse>()?.results.into_iter().next().unwrap_or_default();
-    let result: &OperationResult = &parse(&raw)?;
+    let result = &response.only()?;
     let from = trim(&transfer.from);
     let to = trim(&transfer.to);
     if !result.is_done() {
@@ -154,30 +157,29 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
         return Err(CliError::Absent(format!("{from} was not {}: {}", action.did, why(result)), hint));
     }
 
-    session.output.warnings(&raw);
+    session.output.warn(&result.warnings);
     let already = if result.unchanged { "; it was there already" } else { "" };
-    session.output.print_result(&raw, &format!("{} {from} to {to}{already}", action.did))
+    session.output.print_result(&json!(result), &format!("{} {from} to {to}{already}", action.did))
 }
 
 /// Sends `operations`. With `continues`, a refusal is the result of its operation, and the others still run.
-fn post(client: &Client, operations: &[Value], force: bool, continues: bool) -> Result<Response, Error> {
-    let body = json!({ "operations": operations, "force": force.then_some(true), "continue_on_error": continues.then_some(true) });
-    client.post("bulk", &given(body))
+fn post(client: &Client, operations: Vec<BulkOperation>, force: bool, continues: bool) -> Result<BulkResponse, Error> {
+    client.call(&RUN_BULK.with(&BulkRequest { force, continue_on_error: continues, ..BulkRequest::of(operations) }))
 }
 
 /// Describes why an operation failed.
 fn why(result: &OperationResult) -> String {
     let detail = if result.detail.is_empty() { String::new() } else { format!(" ({})", result.detail) };
-    let stage = match result.stage.as_str() {
-        "copied" => ". It was copied to the destination but not deleted at the source",
-        "copied_in_part" => ". Some of its versions were copied",
-        _ => "",
+    let stage = match result.stage {
+        Some(Stage::Copied) => ". It was copied to the destination but not deleted at the source",
+        Some(Stage::CopiedInPart) => ". Some of its versions were copied",
+        None => "",
     };
     if Code::CAS_MISMATCH.matches(result.code.as_deref()) {
         let cause = "the destination exists as a deleted secret, or with a different value or history";
         return format!("{cause}; -overwrite replaces its value{stage}");
     }
-    if result.status == "skipped" {
+    if result.status == Status::Skipped {
         return "not tried, because of an earlier failure".into();
     }
     if matches!(
@@ -199,7 +201,7 @@ fn why(result: &OperationResult) -> String {
 /// Whether the same command may get further the next time.
 fn is_worth_repeating(result: &OperationResult) -> bool {
     let is_transient = TRANSIENT.iter().any(|code| code.matches(result.code.as_deref()));
-    is_transient || result.status == "skipped" || result.approval_id.is_some() || !result.stage.is_empty()
+    is_transient || result.status == Status::Skipped || result.approval_id.is_some() || result.stage.is_some()
 }
 
 /// The totals of a recursive copy or move.
@@ -225,12 +227,12 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
     let query = SearchRequest { prefix: Some(from.clone()), limit: Some(BATCH), ..SearchRequest::default() };
     for page in search(client, query) {
         let mut names = Vec::new();
-        let mut operations = Vec::new();
+        let mut pairs = Vec::new();
         for found in page?.secrets {
             let name = found.path;
             match found.uri.as_deref().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
                 Some((uri, rest)) => {
-                    operations.push(action.of(transfer, uri, &format!("{to}{rest}")));
+                    pairs.push((uri.to_owned(), format!("{to}{rest}")));
                     names.push(name);
                 }
                 None => {
@@ -241,16 +243,17 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
             }
         }
 
-        if !operations.is_empty() {
+        if !pairs.is_empty() {
+            let operations = || pairs.iter().map(|(from, to)| action.of(transfer, from, to));
             session.output.progress("");
-            let response = transfer.force.send(|force| post(client, &operations, force, true)).inspect_err(|_| {
-                if report.done > 0 {
-                    session.output.hint(&format!("{} secrets were {} before this error:", report.done, action.did));
-                }
-            })?;
-            let results = response.parse::<BulkResponse>()?.results;
-            for ((name, operation), result) in names.into_iter().zip(&operations).zip(results) {
-                let result = report.ask_why(client, &name, operation, parse(&result)?)?;
+            let response =
+                transfer.force.send(|force| post(client, operations().collect(), force, true)).inspect_err(|_| {
+                    if report.done > 0 {
+                        session.output.hint(&format!("{} secrets were {} before this error:", report.done, action.did));
+                    }
+                })?;
+            for ((name, operation), result) in names.into_iter().zip(operations()).zip(response.results) {
+                let result = report.ask_why(client, &name, operation, result)?;
                 session.output.warn(result.warnings.iter().map(|warning| format!("{name}: {warning}")));
                 report.add(name, result);
             }
@@ -270,17 +273,17 @@ impl Report {
         &mut self,
         client: &Client,
         name: &str,
-        operation: &Value,
+        operation: BulkOperation,
         result: OperationResult,
     ) -> Result<OperationResult, CliError> {
-        let is_denied = result.status == "refused" && Code::ACCESS_DENIED.matches(result.code.as_deref());
+        let is_denied = result.status == Status::Refused && Code::ACCESS_DENIED.matches(result.code.as_deref());
         if !is_denied || self.denial.is_some() {
             return Ok(result);
         }
 
-        match post(client, std::slice::from_ref(operation), false, false) {
+        match post(client, vec![operation], false, false) {
             // The right has arrived meanwhile, so the operation has run.
-            Ok(response) => Ok(parse(&response.body["results"][0])?),
+            Ok(response) => Ok(response.only()?),
             Err(error) => {
                 self.denial = Some((name.to_owned(), error));
                 Ok(result)

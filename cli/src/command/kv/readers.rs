@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use keyward_api::directory::short_name;
 use keyward_api::readers::{Holder, SecretReaders};
+use keyward_api::routes::secrets::LIST_READERS;
 use keyward_model::OrderBy as _;
 use keyward_model::text::{ago, printable};
 use keyward_sdk::kv::SecretPath;
@@ -15,7 +16,8 @@ use crate::error::CliError;
 /// Prints the readers and holders of each version, if the server counts them. The metadata is already shown, so a failure here is
 /// only a note.
 pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPath) -> Result<(), CliError> {
-    let response = match client.get(&format!("sys/readers/{}", location.name()), &[]) {
+    let call = LIST_READERS.at([&location.name()], &());
+    let response = match client.find_encoded(&call.request) {
         Ok(Some(response)) => response,
         // Servers without the route deny it, or do not find it.
         Ok(None) => return Ok(()),
@@ -25,7 +27,7 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
             return Ok(());
         }
     };
-    let SecretReaders { mut readers, mut holders, gaps, .. } = response.parse_data()?;
+    let SecretReaders { mut readers, mut holders, gaps, .. } = call.read(&response.body)?;
     readers.order_by_key(|reader| Reverse(reader.version));
 
     let rows: Vec<_> = readers

@@ -1,7 +1,9 @@
 //! `kv delete`, `destroy` and `rollback`.
 
 use clap::Args;
+use keyward_api::bulk_operations::{BulkRequest, BulkRollback};
 use keyward_api::kv::SecretVersion;
+use keyward_api::routes::bulk::RUN_BULK;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Reference};
@@ -230,14 +232,12 @@ fn rollback_key(
 ) -> Result<(), CliError> {
     let name = format!("{}#{key}", location.name());
     let uri = Reference { name: location.name(), key: Some(key.to_owned()), ..Reference::default() }.uri();
-    let operation = json!({ "op": "rollback", "uri": secret::pointer(client, &uri)?.to_string(), "version": version });
+    let operation = BulkRollback { uri: secret::pointer(client, &uri)?.to_string(), version };
     // The version is named, so an empty value in it is no mistake.
-    let response =
-        client.post("bulk", &json!({ "operations": [operation], "continue_on_error": true, "force": true }))?;
-    let result = &response.body["results"][0];
-    if result["status"] != "done" {
-        let cause = ["detail", "title", "code"].into_iter().find_map(|member| result[member].as_str());
-        return Err(CliError::Absent(printable(&format!("{name} was not rolled back")), cause.map(printable)));
+    let request = BulkRequest { continue_on_error: true, force: true, ..BulkRequest::of([operation]) };
+    let result = client.call(&RUN_BULK.with(&request))?.only()?;
+    if !result.is_done() {
+        return Err(CliError::Absent(printable(&format!("{name} was not rolled back")), result.cause().map(printable)));
     }
     session.output.print_status(&printable(&format!("{name} has its value of version {version} again")))
 }

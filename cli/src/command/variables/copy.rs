@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use keyward_api::variables::Existing;
+use keyward_api::variables::{BulkEdit, Existing, VariableEdit, VariableSource};
 
 use super::{Conflicts, Writing};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::{self, Edit, Source, Verb};
-use crate::shared::kv::update;
+use crate::shared::kv::{operation, update};
 use crate::shared::variables::Target;
 use crate::shared::variables::pairs::Sides;
 
@@ -58,13 +57,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let mut edits = Vec::new();
     for pair in &sides.pairs {
         let uri = operation::name(client, &pair.first)?;
-        let copy =
-            |key: &String| (key.clone(), Verb::Copy(Source { uri: uri.clone(), key: key.clone(), version: None }));
-        let edit = match &pair.keys {
-            Some(keys) => Edit::of(keys.iter().map(copy)),
-            None => Edit { from: Some(uri.clone()), ..Edit::default() },
+        let copy = |key: &String| {
+            let source = VariableSource { uri: Some(uri.clone()), key: Some(key.clone()), version: None };
+            (key.clone(), VariableEdit::copy(source))
         };
-        edits.push((pair.second.clone(), Edit { existing, recreate: true, ..edit }));
+        let edit = match &pair.keys {
+            Some(keys) => BulkEdit::of(keys.iter().map(copy)),
+            None => BulkEdit { from: Some(uri.clone()), ..BulkEdit::default() },
+        };
+        edits.push((pair.second.clone(), BulkEdit { existing, recreate: true, ..edit }));
     }
     update::edit_each(session, client, &edits, force)
 }

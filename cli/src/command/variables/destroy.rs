@@ -1,14 +1,13 @@
 //! `destroy`: erases one value of a variable from every version that holds it.
 
 use clap::Args;
-use keyward_api::variables::Erasure;
+use keyward_api::variables::{BulkErase, Erasure};
 use serde_json::json;
 
 use super::{Writing, environments};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::{self, Operation};
-use crate::shared::kv::update;
+use crate::shared::kv::{operation, update};
 use crate::shared::variables::Target;
 use crate::terminal::text::escaped;
 
@@ -39,14 +38,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let secret = variable.secret.clone().versioned()?;
 
     let client = session.client()?.plain();
+    let uri = operation::name(&client, &secret)?;
     // Only present values can be compared, so this comes first. Printing a request must print that of the erasure.
     let elsewhere = if arguments.version.is_none() && !session.global.is_dry_run() {
-        environments::with_same_value(&client, &operation::name(&client, &secret)?, &variable.key)
+        environments::with_same_value(&client, &uri, &variable.key)
     } else {
         Vec::new()
     };
-    let erase = Operation::Erase { key: &variable.key, version: arguments.version, dry_run };
-    let result = force.send(|force| erase.send(&client, &secret, force))?;
+    let erase = BulkErase { uri, key: variable.key.clone(), version: arguments.version, dry_run };
+    let result = force.send(|force| operation::send(&client, erase.clone(), force))?;
     update::require_done(session, &variable.name(), &result)?;
     let erasure = result.erasure.ok_or_else(|| CliError::missing_field("erasure"))?;
 

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Args;
+use keyward_api::variables::BulkDiff;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::{self, Operation};
+use crate::shared::kv::operation;
 use crate::shared::kv::update;
 use crate::shared::variables::Target;
 use crate::shared::variables::pairs::Sides;
@@ -123,8 +124,9 @@ fn between(session: &mut Session, first: &Target, second: &Target, only_names: b
     let client = &sides.first.client;
     let mut report = Report { compared: true, ..Report::default() };
     for pair in &sides.pairs {
-        let other = operation::name(client, &pair.second)?;
-        let result = Operation::Diff { other: &other }.send(client, &pair.first, false).map_err(advise_names)?;
+        let diff =
+            BulkDiff { uri: operation::name(client, &pair.first)?, other: operation::name(client, &pair.second)? };
+        let result = operation::send(client, diff, false).map_err(advise_names)?;
         update::require_done(session, "cannot compare", &result)?;
         let found = result.differences.ok_or_else(|| CliError::missing_field("differences"))?;
 

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use keyward_agent::run::{ENVIRONMENT_MARK, Project};
 use keyward_api::applications::{folders, split, stage};
-use keyward_api::bulk::SearchRequest;
+use keyward_api::bulk::{SearchRequest, Status};
+use keyward_api::bulk_operations::{BulkDelete, BulkUndelete};
+use keyward_api::variables::{BulkDiff, BulkNames};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Client;
 use serde::Serialize;
@@ -14,7 +16,7 @@ use serde_json::json;
 use super::Writing;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::{self, Batch, Item, NOT_FOUND, Operation};
+use crate::shared::kv::operation::{self, NOT_FOUND};
 use crate::shared::kv::update;
 use crate::shared::variables::Target;
 use crate::shared::variables::places::candidates;
@@ -95,7 +97,7 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
     let client = &project.client;
     let name = printable(&secret.name());
 
-    let current = Operation::Names.send(client, &secret, false)?;
+    let current = operation::names(client, &secret)?;
     update::require_done(session, &name, &current)?;
     if current.deleted == deletes {
         return session.output.print_status(&format!("{name} is {}", if deletes { "deleted" } else { "not deleted" }));
@@ -108,9 +110,11 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
     }
 
     let version = current.version.get().copied().ok_or_else(|| CliError::missing_field("version"))?;
-    let step = if deletes { Operation::Delete } else { Operation::Undelete { versions: [version] } };
     let uri = secret::pointer(client, &operation::name(client, &secret)?)?.to_string();
-    let result = force.send(|force| step.send_to(client, uri.clone(), force))?;
+    let result = force.send(|force| match deletes {
+        true => operation::send(client, BulkDelete { uri: uri.clone(), versions: None }, force),
+        false => operation::send(client, BulkUndelete { uri: uri.clone(), versions: vec![version] }, force),
+    })?;
     update::require_done(session, &name, &result)?;
 
     if deletes {
@@ -118,7 +122,7 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
         return session.output.print_status(&format!("deleted {name}; `{command}` brings it back"));
     }
     // The server also confirms a request that has no effect.
-    if Operation::Names.send(client, &secret, false)?.deleted {
+    if operation::names(client, &secret)?.deleted {
         let hint = "`keyward copy` creates it anew";
         return Err(CliError::Absent(format!("{name} was destroyed or has expired"), Some(hint.into())));
     }
@@ -159,14 +163,13 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
 
     let mut asked: Vec<_> = environments.iter_mut().filter(|environment| environment.state.is_empty()).collect();
     for chunk in asked.chunks_mut(BATCH) {
-        let operations = chunk.iter().map(|it| Item { uri: it.secret.clone(), operation: Operation::Names }).collect();
-        let results = Batch { operations, force: false, continue_on_error: true }.send(&client)?;
+        let results = operation::send_each(&client, chunk.iter().map(|it| BulkNames { uri: it.secret.clone() }))?;
         for (environment, result) in chunk.iter_mut().zip(results) {
             environment.state = match result.code.as_deref() {
                 _ if result.deleted => "deleted",
                 _ if result.is_done() => "present",
                 Some(NOT_FOUND) => "missing",
-                _ if result.status == "refused" => "no access",
+                _ if result.status == Status::Refused => "no access",
                 _ => "unavailable",
             };
             environment.variables = result.names.filter(|_| !result.deleted).map(|names| names.len());
@@ -226,10 +229,8 @@ pub(super) fn with_same_value(client: &Client, secret: &str, key: &str) -> Vec<S
 
     let mut found = Vec::new();
     for chunk in others.chunks(BATCH) {
-        let operations =
-            chunk.iter().map(|other| Item { uri: secret.to_owned(), operation: Operation::Diff { other } });
-        let batch = Batch { operations: operations.collect(), force: false, continue_on_error: true };
-        for (other, result) in chunk.iter().zip(batch.send(client).unwrap_or_default()) {
+        let diffs = chunk.iter().map(|other| BulkDiff { uri: secret.to_owned(), other: other.clone() });
+        for (other, result) in chunk.iter().zip(operation::send_each(client, diffs).unwrap_or_default()) {
             if result.differences.is_some_and(|it| it.equal.iter().any(|name| name == key)) {
                 found.push(other.clone());
             }

@@ -2,16 +2,15 @@
 
 use clap::Args;
 use keyward_api::directory::short_name;
-use keyward_api::variables::VariableChange;
+use keyward_api::variables::{BulkHistory, VariableChange};
 use keyward_model::text::printable;
 use serde_json::json;
 
 use super::get::print_one;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::Operation;
-use crate::shared::kv::update;
 use crate::shared::kv::variable::Variable;
+use crate::shared::kv::{operation, update};
 use crate::shared::variables::Target;
 use crate::terminal::text::escaped;
 
@@ -38,8 +37,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let secret = secret.versioned()?;
     let name = variable.as_ref().map_or_else(|| secret.name(), Variable::name);
 
-    let key = variable.as_ref().map(|variable| variable.key.as_str());
-    let result = Operation::History { key }.send(&session.client()?.plain(), &secret, false)?;
+    let key = variable.as_ref().map(|variable| variable.key.clone());
+    let client = session.client()?.plain();
+    let result = operation::send(&client, BulkHistory { uri: operation::name(&client, &secret)?, key }, false)?;
     update::require_done(session, &name, &result)?;
     let changes = result.history.unwrap_or_default();
 
@@ -62,8 +62,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
 /// Who made the change.
 pub(super) fn author(change: &VariableChange) -> String {
-    let actor = change.author.as_ref().and_then(|author| author["actor"].as_str());
-    actor.map_or_else(|| "-".to_owned(), short_name)
+    change.author.as_ref().map_or_else(|| "-".to_owned(), |author| short_name(&author.actor))
 }
 
 fn row(change: &VariableChange) -> Vec<String> {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use keyward_api::variables::BulkEdit;
 
 use super::{Writing, require_names};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::Edit;
 use crate::shared::kv::update::{self, Changes};
 use crate::shared::variables::Target;
 
@@ -114,8 +114,11 @@ pub(crate) fn undo(session: &mut Session, arguments: &Undo) -> Result<(), CliErr
 
     match variable {
         Some(variable) => variable.undo(session, &client, force),
-        None => {
-            update::edit_each(session, &client, &[(secret.versioned()?, Edit { undo: true, ..Edit::default() })], force)
-        }
+        None => update::edit_each(
+            session,
+            &client,
+            &[(secret.versioned()?, BulkEdit { undo: true, ..BulkEdit::default() })],
+            force,
+        ),
     }
 }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::Args;
-use keyward_api::variables::Existing;
+use keyward_api::rotations::{Alphabet, Generator};
+use keyward_api::variables::{BulkEdit, Existing, VariableEdit};
 use serde_json::Value;
 
 use super::{Conflicts, Writing, require_names};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::kv::folder::Data;
-use crate::shared::kv::given;
-use crate::shared::kv::operation::{Change, Edit, Verb};
 use crate::shared::kv::update::{self, GENERATED_DIGITS};
+use crate::shared::kv::{given, operation};
 use crate::shared::variables::Target;
 use crate::terminal::input;
 
@@ -57,14 +57,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         let harm = update::reserved(session, &project.client, &variable.secret, keys, !project.is_named);
         project.harm.extend(harm);
 
-        let generated = Verb::Generate { alphabet: "hex", length: GENERATED_DIGITS };
-        let verb = if arguments.generate { generated } else { Verb::set(&value) };
+        let length = u32::try_from(GENERATED_DIGITS).ok();
+        let generator = Generator { alphabet: Some(Alphabet::Hex), length, ..Generator::default() };
+        let change = if arguments.generate { VariableEdit::generate(generator) } else { operation::set(&value) };
         // To name a variable is to mean its change.
         let overwrite = (existing == Some(Existing::Refuse) && !imported.contains(&name)).then_some(true);
 
-        let empty = Edit { existing, ..Edit::default() };
+        let empty = BulkEdit { existing, ..BulkEdit::default() };
         let (_, edit) = writes.entry(variable.secret.name()).or_insert((variable.secret, empty));
-        edit.variables.insert(variable.key, Change { verb, overwrite });
+        edit.variables.insert(variable.key, VariableEdit { overwrite, ..change });
     }
     for (secret, _) in writes.values() {
         project.note_write(session, secret, false);
@@ -77,12 +78,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     {
         let value = arguments.ask(name)?;
         for change in writes.values_mut().flat_map(|(_, edit)| edit.variables.values_mut()) {
-            change.verb = Verb::set(&value);
+            change.value = operation::set(&value).value;
         }
     }
 
     // The server may refuse an empty value, and no other secret must have changed by then.
-    let is_empty = |change: &Change| matches!(&change.verb, Verb::Value(value) if value == "");
+    let is_empty = |change: &VariableEdit| change.value.as_ref().is_some_and(|value| value.expose().get() == r#""""#);
     let (mut edits, others): (Vec<_>, Vec<_>) =
         writes.into_values().partition(|(_, edit)| edit.variables.values().any(is_empty));
     edits.extend(others);

@@ -4,7 +4,7 @@ use keyward_api::SecretData;
 use keyward_api::bulk::OperationResult;
 use keyward_api::error::Code;
 use keyward_api::kv::WriteOptions;
-use keyward_api::variables::Existing;
+use keyward_api::variables::{BulkEdit, Existing};
 use keyward_model::text::listed;
 use keyward_model::{Entropy as _, OsEntropy};
 use keyward_sdk::kv::{self, Engine, SecretPath};
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::folder::{self, Data};
 use super::given::patch_on_server;
-use super::operation::{self, Edit, Verb};
+use super::operation;
 use super::update::{self, Changes, GENERATED_DIGITS};
 use super::variable::Variable;
 use crate::error::CliError;
@@ -23,7 +23,12 @@ use crate::shared::confirm::Force;
 use crate::terminal::input;
 
 /// Sets, generates and removes variables as the server's `edit` does, and reports the result.
-pub(crate) fn edit(session: &mut Session, client: &Client, secret: &SecretPath, edit: &Edit) -> Result<(), CliError> {
+pub(crate) fn edit(
+    session: &mut Session,
+    client: &Client,
+    secret: &SecretPath,
+    edit: &BulkEdit,
+) -> Result<(), CliError> {
     // Only a copy can create its destination anew.
     if edit.recreate || edit.undo {
         return operation::require_keyward(client);
@@ -34,13 +39,14 @@ pub(crate) fn edit(session: &mut Session, client: &Client, secret: &SecretPath, 
         let mut changes = Changes::new();
         let mut conflicts = Vec::new();
         for (key, change) in &edit.variables {
-            let value = match &change.verb {
-                Verb::Value(value) => Some(value.clone()),
-                Verb::Generate { .. } => Some(random_text()),
-                Verb::Remove(_) => None,
-                Verb::Undo(_) | Verb::Copy(_) | Verb::Move(_) => {
-                    return Err(CliError::missing_field("keyward_version"));
+            let value = match &change.value {
+                Some(json) => {
+                    let too_deep = |_| CliError::Usage("a value is nested too deeply".into());
+                    Some(serde_json::from_str(json.expose().get()).map_err(too_deep)?)
                 }
+                None if change.generate.is_some() => Some(random_text()),
+                None if change.remove => None,
+                None => return Err(CliError::missing_field("keyward_version")),
             };
             match edit.existing.filter(|_| change.overwrite != Some(true)).zip(current.get(key)) {
                 Some((_, old)) if Some(old) == value.as_ref() => {}

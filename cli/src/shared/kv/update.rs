@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::SecretJson;
 use keyward_api::bulk::OperationResult;
 use keyward_api::error::Code;
-use keyward_api::variables::{EditedKeys, Existing, VariableName};
+use keyward_api::variables::{BulkEdit, EditedKeys, Existing, VariableEdit, VariableName};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error, Refusal};
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::fallback;
 use super::folder::{self, Data, Version};
-use super::operation::{Edit, Operation, Verb};
+use super::operation;
 use crate::error::{CliError, additions, rule};
 use crate::session::Session;
 use crate::shared::confirm::{Force, UNCHANGED};
@@ -73,7 +74,7 @@ pub(crate) fn keys(client: &Client, secret: &SecretPath) -> Result<Version, Erro
         Err(denial @ Error::Refused(Refusal { status: 403, .. })) if !input::is_dry_run() => denial,
         current => return current,
     };
-    let Ok(result) = Operation::Names.send(client, secret, false) else { return Err(denial) };
+    let Ok(result) = operation::names(client, secret) else { return Err(denial) };
     let names = result.names.ok_or(denial)?.into_iter().map(|name| (name.key, Value::Null));
     Ok(Version { number: result.version.get().copied().unwrap_or_default(), data: Some(names.collect()) })
 }
@@ -85,7 +86,7 @@ pub(crate) fn list(client: &Client, secret: &SecretPath) -> Result<Vec<VariableN
         return Ok(data.into_iter().map(|(key, _)| VariableName { key, changed: None }).collect());
     }
 
-    let result = Operation::Names.send(client, secret, false)?;
+    let result = operation::names(client, secret)?;
     check(&secret.name(), &result)?;
     if result.deleted {
         return Err(deleted(secret));
@@ -127,11 +128,11 @@ pub(crate) fn store(
 pub(crate) fn edit_each(
     session: &mut Session,
     client: &Client,
-    edits: &[(SecretPath, Edit)],
+    edits: &[(SecretPath, BulkEdit)],
     force: Force,
 ) -> Result<(), CliError> {
     for (secret, change) in edits.iter().skip(1).filter(|(_, change)| change.existing == Some(Existing::Refuse)) {
-        let preview = Edit { dry_run: true, ..change.clone() };
+        let preview = BulkEdit { dry_run: true, ..change.clone() };
         if let Some(result) = edit(session, client, secret, preview, Force::GIVEN)? {
             check(&secret.name(), &result)?;
         }
@@ -171,7 +172,8 @@ pub(crate) fn apply(
             return report(session, secret, &OperationResult::done());
         }
 
-        let change = Edit { expected_version: (secret.engine == Engine::V2).then_some(number), ..to_edit(&changes) };
+        let change =
+            BulkEdit { expected_version: (secret.engine == Engine::V2).then_some(number), ..to_edit(&changes) };
         let result = match edit(session, client, secret, change, force)? {
             Some(result) => result,
             None => fallback::write(session, client, secret, number, &before, &changes)?,
@@ -188,7 +190,7 @@ pub(crate) fn edit(
     session: &mut Session,
     client: &Client,
     secret: &SecretPath,
-    mut change: Edit,
+    mut change: BulkEdit,
     force: Force,
 ) -> Result<Option<OperationResult>, CliError> {
     if !client.is_keyward()? {
@@ -200,13 +202,14 @@ pub(crate) fn edit(
         return Err(CliError::Quiet(0));
     }
     for (key, variable) in &mut change.variables {
-        if let (Verb::Value(value), Some(placeholder)) = (&mut variable.verb, input::placeholder(key)) {
-            *value = placeholder.as_str().into();
+        if let (Some(value), Some(placeholder)) = (&mut variable.value, input::placeholder(key)) {
+            *value = SecretJson::of(&placeholder.as_str().into());
         }
     }
 
+    change.uri = operation::name(client, secret)?;
     change.dry_run |= session.global.is_preview;
-    let result = force.send(|force| Operation::Edit(&change).send(client, secret, force));
+    let result = force.send(|force| operation::send(client, change.clone(), force));
     let result = result.map_err(|error| name_the_rights(error, secret))?;
 
     // In a copy, the source may be the deleted one.
@@ -225,8 +228,8 @@ pub(crate) fn absent(client: &Client, secret: &SecretPath, changes: &Changes) ->
     if !client.is_keyward()? {
         return Ok(Vec::new());
     }
-    let preview = Edit { dry_run: true, ..to_edit(changes) };
-    let result = Operation::Edit(&preview).send(client, secret, false);
+    let preview = BulkEdit { uri: operation::name(client, secret)?, dry_run: true, ..to_edit(changes) };
+    let result = operation::send(client, preview, false);
     Ok(result.map_err(|error| name_the_rights(error, secret))?.keys.map(|keys| keys.absent).unwrap_or_default())
 }
 
@@ -346,8 +349,12 @@ fn name_the_rights(mut error: CliError, secret: &SecretPath) -> CliError {
     error
 }
 
-fn to_edit(changes: &Changes) -> Edit {
-    Edit::of(changes.iter().map(|(key, value)| (key.clone(), value.as_ref().map_or(Verb::Remove(true), Verb::set))))
+fn to_edit(changes: &Changes) -> BulkEdit {
+    BulkEdit::of(
+        changes
+            .iter()
+            .map(|(key, value)| (key.clone(), value.as_ref().map_or_else(VariableEdit::remove, operation::set))),
+    )
 }
 
 fn by_verb(keys: &EditedKeys) -> BTreeMap<&'static str, &Vec<String>> {

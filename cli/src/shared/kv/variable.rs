@@ -1,14 +1,13 @@
 //! Deletes, copies, moves and undoes one variable.
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, Stage};
 use keyward_api::error::Code;
-use keyward_api::variables::EditedKeys;
+use keyward_api::variables::{BulkEdit, EditedKeys, VariableEdit, VariableSource};
 use keyward_model::text::printable;
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error, Reference};
 
-use super::operation::{self, Change, Edit, Source, Verb};
-use super::{Name, fallback, update};
+use super::{Name, fallback, operation, update};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::session::names::Names;
@@ -137,17 +136,16 @@ impl Variable {
         force.confirm_all(&update::reserved(session, client, &to.secret, std::iter::once(&to.key), false))?;
 
         let source = self.as_source(client)?;
-        let verb = if is_move { Verb::Move(source) } else { Verb::Copy(source) };
-        let variables = [(to.key.clone(), Change { verb, overwrite: Some(overwrites) })].into();
-        let Some(result) = update::edit(session, client, &to.secret, Edit { variables, ..Edit::default() }, force)?
-        else {
+        let change = if is_move { VariableEdit::move_from(source) } else { VariableEdit::copy(source) };
+        let change = BulkEdit::of([(to.key.clone(), VariableEdit { overwrite: Some(overwrites), ..change })]);
+        let Some(result) = update::edit(session, client, &to.secret, change, force)? else {
             return fallback::copy(session, client, self, to, is_move, overwrites);
         };
 
         if Code::KEY_EXISTS.matches(result.code.as_deref()) {
             return Err(to.has_another_value());
         }
-        if result.stage == "copied" {
+        if result.stage == Some(Stage::Copied) {
             session.output.hint(&format!("{} was copied, but not removed", self.name()));
         }
         update::report(session, &to.secret, &result)?;
@@ -168,7 +166,7 @@ impl Variable {
         self.require_current()?;
         let secret = self.secret.clone().versioned()?;
 
-        let change = Edit::of([(self.key.clone(), Verb::Undo(true))]);
+        let change = BulkEdit::of([(self.key.clone(), VariableEdit::undo())]);
         let result = match update::edit(session, client, &secret, change, force)? {
             Some(result) => result,
             None => fallback::undo(session, client, self)?,
@@ -189,17 +187,17 @@ impl Variable {
     }
 
     /// The variable as the source of a copy in the server's `edit`.
-    fn as_source(&self, client: &Client) -> Result<Source, CliError> {
+    fn as_source(&self, client: &Client) -> Result<VariableSource, CliError> {
         let invalid = |_| CliError::Usage("expected `?version=NUMBER`".into());
-        let mut source = Source { uri: operation::name(client, &self.secret)?, key: self.key.clone(), version: None };
+        let name = operation::name(client, &self.secret)?;
+        let mut source = VariableSource { uri: Some(name.clone()), key: Some(self.key.clone()), version: None };
         match &self.selector {
             Some(("version", number)) if number == "0" => {}
             Some(("version", number)) => source.version = Some(number.parse().map_err(invalid)?),
             // Only a URI can name an alias.
             Some(_) => {
-                let name =
-                    Reference { name: source.uri.clone(), selector: self.selector.clone(), ..Reference::default() };
-                source.uri = secret::pointer(client, &name.uri())?.to_string();
+                let name = Reference { name, selector: self.selector.clone(), ..Reference::default() };
+                source.uri = Some(secret::pointer(client, &name.uri())?.to_string());
             }
             None => {}
         }

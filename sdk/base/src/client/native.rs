@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
+use keyward_api::reads::{ReadRequest, SecretValue};
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_api::status::SealStatus;
-use serde_json::Value;
 
-use crate::{Client, Error, Method, Options, Response};
-
-/// The path of a read by URI, which is a `POST` that changes nothing.
-pub(crate) const READ_PATH: &str = "secrets/read";
+use crate::{Client, Error, Method, Options, Reply};
 
 impl Client {
     /// Whether the server is Keyward. Clones share the answer.
@@ -35,12 +33,16 @@ impl Client {
     }
 
     /// Sends a read by URI. It needs no idempotency key.
-    pub(crate) fn send_read(&self, path: &str, body: &Value) -> Result<Response, Error> {
-        self.with_step_up(|| self.try_send(Method::Post, path, &[], Some(body), None))?
-            .ok_or_else(|| self.no_route(Method::Post, path))
+    pub(crate) fn send_read(&self, request: &ReadRequest) -> Result<Reply<SecretValue>, Error> {
+        let call = READ_SECRET.with(request);
+        let route = call.request.route;
+        let sent =
+            self.with_step_up(|| self.try_send(route.method, route.path, &[], call.request.body.as_ref(), None))?;
+        let response = sent.ok_or_else(|| self.no_route(route.method, route.path))?;
+        Ok(Reply { message: call.read(&response.body)?, response })
     }
 }
 
 pub(super) fn is_read(method: Method, path: &str) -> bool {
-    matches!(method, Method::Get | Method::List) || (method == Method::Post && path == READ_PATH)
+    matches!(method, Method::Get | Method::List) || (method == Method::Post && path == READ_SECRET.declaration.path)
 }
