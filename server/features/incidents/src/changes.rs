@@ -10,13 +10,17 @@ mod list;
 
 use std::time::Duration;
 
+use keyward_api::audit::search::{PAGE_RECORDS_MAX, Page, SearchRequest};
 use keyward_api::incidents::Origins;
+use keyward_api::route::Call;
+use keyward_api::routes::audit::{RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
 use keyward_core::audit::origins::{self, OriginFilter, OriginRef};
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::list::{Names, REFERENCE};
 use crate::gaps::Remedy;
@@ -24,8 +28,8 @@ use crate::record::{Record, SETTLE_S, time};
 use crate::run::{Run, cause, is_temporary};
 use crate::{declared, issued};
 
-pub(crate) const SEARCH_PATH: &str = "sys/audit-search";
-pub(crate) const RESOLVE_PATH: &str = "audit/resolve";
+pub(crate) const SEARCH_PATH: &str = SEARCH_AUDIT.declaration.path;
+pub(crate) const RESOLVE_PATH: &str = RESOLVE_AUDIT_NAMES.declaration.path;
 /// The start of the verb of a change that was only requested. Stored incidents have it.
 pub(crate) const REQUESTED: &str = "request to ";
 /// Frequent events and actions that change nothing. The read counts have those that disclose a value.
@@ -43,7 +47,6 @@ const ROUTINE: [&str; 10] = [
 ];
 /// The most origins that a search takes besides [`ROUTINE`]. With more, it returns the records of everybody.
 const ORIGINS_MAX: usize = 48;
-const PAGE_RECORDS: usize = 500;
 /// The time after which a search that precedes the block asks for no further page.
 const BRIEF_SEARCH: Duration = Duration::from_secs(1);
 
@@ -83,30 +86,31 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     }
 
     let filter = origin_filter(run, record)?;
-    let mut query = json!({ "with_older": true, "archived": true, "except": ROUTINE, "limit": PAGE_RECORDS });
+    let mut except = ROUTINE.map(str::to_owned).to_vec();
 
     // The inventory has the tokens. Their records only show that the principal existed, and can be most of the search.
     if record.summary.id.is_empty() && !record.principal.is_unconfirmed {
-        query["except"] = json!([&ROUTINE[..], &[EventKind::TokenIssued.name()]].concat());
+        except.push(EventKind::TokenIssued.name().to_owned());
     }
 
+    let mut query = SearchRequest {
+        with_older: true,
+        archived: true,
+        except: Some(except),
+        since: record.progress.search.late_since.map(time),
+        limit: Some(PAGE_RECORDS_MAX),
+        ..SearchRequest::default()
+    };
     if (1..=ORIGINS_MAX).contains(&filter.any.len()) {
-        query["origins"] = json!(texts(&filter.any));
-        query["actions"] = json!([list::OPEN_LINK]);
-        query["either"] = json!(true);
-    }
-
-    if let Some(since) = record.progress.search.late_since {
-        query["since"] = json!(time(since));
+        query.origins = Some(texts(&filter.any));
+        query.actions = Some(vec![list::OPEN_LINK.to_owned()]);
+        query.either = true;
     }
 
     let mut names = Names::of(run, record)?;
     let budget = run.worker.app.barrier.budget(BRIEF_SEARCH);
     loop {
-        if let Some(cursor) = &record.progress.search.cursor {
-            query["after"] = json!(cursor);
-        }
-
+        query.after.clone_from(&record.progress.search.cursor);
         match Box::pin(read_page(run, record, &query, &filter, &mut names)).await {
             Ok(()) => {}
             Err(refusal) if is_temporary(&refusal) => return cause(&refusal).map(drop),
@@ -144,20 +148,20 @@ pub(crate) fn texts(origins: &[OriginRef]) -> Vec<String> {
 /// Whether a brief search finds a record that `is_wanted`; `None` if it could not search everything.
 pub(crate) async fn exists(
     run: &Run<'_>,
-    mut query: Value,
+    mut query: SearchRequest,
     mut is_wanted: impl FnMut(&Value) -> bool,
 ) -> Result<Option<bool>, Refusal> {
     let budget = run.worker.app.barrier.budget(BRIEF_SEARCH);
-    query["archived"] = json!(true);
+    query.archived = true;
     while !budget.is_spent() {
-        let mut page = run.post("", SEARCH_PATH, &query).await?.1["data"].take();
+        let page = ask(run, "", SEARCH_AUDIT.with(&query)).await?;
         if records(&page).any(&mut is_wanted) {
             return Ok(Some(true));
         }
-        if page["next"].is_null() {
-            return Ok(page["missing"][0].is_null().then_some(false));
+        if page.next.is_none() {
+            return Ok(page.missing.is_empty().then_some(false));
         }
-        query["after"] = page["next"].take();
+        query.after = page.next;
     }
 
     Ok(None)
@@ -250,11 +254,11 @@ async fn start_if_due(run: &Run<'_>, record: &mut Record) {
 async fn read_page(
     run: &Run<'_>,
     record: &mut Record,
-    query: &Value,
+    query: &SearchRequest,
     filter: &OriginFilter,
     names: &mut Names,
 ) -> Result<(), Refusal> {
-    let page = run.post(&record.summary.id, SEARCH_PATH, query).await?.1["data"].take();
+    let page = ask(run, &record.summary.id, SEARCH_AUDIT.with(query)).await?;
     let created = record.principal.created;
     let mut own = Vec::new();
     for found in records(&page).filter(|found| found["outcome"] == "success") {
@@ -297,8 +301,8 @@ async fn read_page(
     }
 
     let search = &mut record.progress.search;
-    search.last_older = search.last_older.max(time_in(&page["older"]));
-    search.cursor = page["next"].as_str().map(str::to_owned);
+    search.last_older = search.last_older.max(page.older.as_deref().and_then(Timestamp::parse_rfc3339));
+    search.cursor = page.next;
     search.is_running = search.cursor.is_some();
     Ok(())
 }
@@ -308,8 +312,15 @@ fn is_in_period(record: &Record, found: &Value) -> bool {
     time_in(&found["ts"]).map(Timestamp::seconds) >= record.since.map(Timestamp::seconds)
 }
 
-fn records(page: &Value) -> impl Iterator<Item = &Value> {
-    page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"])
+/// Asks the audit log in the caller's name.
+async fn ask<Out: DeserializeOwned>(run: &Run<'_>, incident: &str, mut call: Call<Out>) -> Result<Out, Refusal> {
+    let body = call.request.body.take().unwrap_or_default();
+    let (_, response) = run.post(incident, call.request.route.path, &body).await?;
+    call.read(&response).map_err(Refusal::internal)
+}
+
+fn records(page: &Page) -> impl Iterator<Item = &Value> {
+    page.records.iter().map(|hit| &hit.record)
 }
 
 pub(crate) fn time_in(text: &Value) -> Option<Timestamp> {

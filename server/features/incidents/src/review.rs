@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use keyward_api::audit::search::SearchRequest;
 use keyward_api::incidents::{Change, Item, ItemState, Kind, Row, RowKind};
 use keyward_core::audit::origins::{of_all_epochs, of_record};
 use keyward_core::error::Refusal;
@@ -13,7 +14,7 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
 use crate::inventory::SCHEDULE;
@@ -143,7 +144,8 @@ pub(crate) async fn check_deleted(run: &Run<'_>, record: &Record, change: &Chang
     }
 
     let references = of_all_epochs(&*worker.app.barrier.keyring()?, &ids);
-    let query = json!({ "origins": changes::texts(&references), "since": record.summary.since });
+    let origins = Some(changes::texts(&references));
+    let query = SearchRequest { origins, since: record.summary.since.clone(), ..SearchRequest::default() };
     let own = changes::origin_filter(run, record)?.any;
     let is_untraced = |found: &Value| !of_record(found).iter().any(|origin| own.contains(origin));
     if is_settled || changes::exists(run, query, is_untraced).await? == Some(false) {

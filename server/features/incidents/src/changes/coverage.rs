@@ -6,29 +6,30 @@
 //! So a purged log, a removed node or a restore can each hide something that the principal did. Such a loss is noted as
 //! the `gap` of the search.
 
+use keyward_api::audit::search::{Page, SearchRequest};
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::pause::Restored;
 use keyward_model::Timestamp;
 use keyward_peers::rows;
-use serde_json::{Value, json};
 
-use super::{SEARCH_PATH, exists, time_in};
+use super::{ask, exists};
 use crate::issued;
 use crate::record::{Record, time};
 use crate::run::Run;
 
 /// Notes the losses that a page of the search states.
-pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> Result<(), Refusal> {
+pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Page) -> Result<(), Refusal> {
     let start = record.evidence_since();
     let search = &mut record.progress.search;
-    search.lacks_node |= !page["missing"][0].is_null();
+    search.lacks_node |= !page.missing.is_empty();
 
-    let members = |list: &str| page[list].as_array().into_iter().flatten();
-    let mut flawed = members("beginnings").filter(|it| time_in(&it["time"]) > start).chain(members("damaged"));
+    let late = page.beginnings.iter().filter(|it| Timestamp::parse_rfc3339(&it.time) > start);
+    let mut flawed = late.map(|it| &it.name).chain(page.damaged.iter().map(|it| &it.name));
     let mut losses = Vec::new();
-    if let Some(name) = flawed.next().map(|member| member["name"].as_str().unwrap_or_default()) {
-        let part = if page["archive_failed"] == true {
+    if let Some(name) = flawed.next().map(|name| name.as_deref().unwrap_or_default()) {
+        let part = if page.archive_failed {
             "its audit archive: see its log, then `keyward incident retry`"
         } else {
             "the whole period"
@@ -36,7 +37,8 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
         losses.push(format!("changes may be missing: node `{name}` could not search {part}"));
     }
 
-    if let Some(until) = time_in(&page["writes_lost_until"]).filter(|until| Some(*until) >= start) {
+    let lost_until = page.writes_lost_until.as_deref().and_then(Timestamp::parse_rfc3339);
+    if let Some(until) = lost_until.filter(|until| Some(*until) >= start) {
         losses.push(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));
     }
 
@@ -51,8 +53,9 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
         search.gap = Some(losses.join("; "));
     }
 
-    let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
-    let is_purged = members("beginnings").any(|it| time_in(&it["time"]) > record.principal.created);
+    let removed = page.member_removed.as_deref().and_then(Timestamp::parse_rfc3339);
+    let removed = removed.filter(|removed| Some(*removed) > record.principal.created);
+    let is_purged = page.beginnings.iter().any(|it| Timestamp::parse_rfc3339(&it.time) > record.principal.created);
     if (is_purged || removed.is_some() || restored > record.principal.created)
         && let Some(mount) = issued::unstored_mount(run)?
     {
@@ -60,7 +63,7 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
         search.gap.get_or_insert(gap);
     }
 
-    let Some(removed) = removed.filter(|_| page["next"].is_null()) else { return Ok(()) };
+    let Some(removed) = removed.filter(|_| page.next.is_none()) else { return Ok(()) };
     search.lost_until = oidc::longest_ttl_s(run.worker)?.map(|life_s| removed.plus_seconds(life_s));
     if Some(removed) <= start {
         return Ok(());
@@ -81,9 +84,8 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
 }
 
 pub(super) async fn all_nodes_answer(run: &Run<'_>, record: &Record) -> bool {
-    let query = json!({ "since": time(run.now()), "limit": 1 });
-    let answer = run.post(&record.summary.id, SEARCH_PATH, &query).await;
-    answer.is_ok_and(|(_, response)| response["data"]["missing"][0].is_null())
+    let query = SearchRequest { since: Some(time(run.now())), limit: Some(1), ..SearchRequest::default() };
+    ask(run, &record.summary.id, SEARCH_AUDIT.with(&query)).await.is_ok_and(|page| page.missing.is_empty())
 }
 
 /// The time before which no present member has recorded commands, if that is after `start`.
@@ -91,7 +93,8 @@ async fn commands_begin(run: &Run<'_>, start: Option<Timestamp>) -> Result<Optio
     let start = start.max(run.worker.tenant_settings()?.map(|tenant| tenant.created));
     let joined = rows::nodes(run.worker.reader())?.iter().map(|(_, node)| node.joined).min();
     let Some(joined) = joined.filter(|joined| Some(*joined) > start) else { return Ok(None) };
-    let query = json!({ "event": "SYS_CONFIG", "until": time(joined.plus_seconds(1)) });
+    let until = Some(time(joined.plus_seconds(1)));
+    let query = SearchRequest { event: Some("SYS_CONFIG".to_owned()), until, ..SearchRequest::default() };
     let has_founder = exists(run, query, |found| found["change"]["object"] == "installation").await?;
     Ok((has_founder != Some(true)).then_some(joined))
 }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use keyward_api::audit::ResolveRequest;
 use keyward_api::incidents::Change;
+use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::registry::Registry;
@@ -11,9 +13,9 @@ use keyward_model::{Timestamp, secret_uri};
 use keyward_reports::SeenKeys;
 use keyward_secrets::store::SecretStore;
 use keyward_secrets::store::leaked::Availability;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{REQUESTED, RESOLVE_PATH, commands, time_in};
+use super::{REQUESTED, RESOLVE_PATH, ask, commands, time_in};
 use crate::record::{Record, time};
 use crate::review;
 use crate::run::{Run, cause, is_temporary};
@@ -79,9 +81,9 @@ impl Names {
         let all = found.iter().map(|found| reference(found));
         let unknown: BTreeSet<_> = all.filter(|it| it.starts_with(REFERENCE) && !self.0.contains_key(*it)).collect();
         for refs in Vec::from_iter(unknown).chunks(RESOLVED_MAX) {
-            let (_, response) = run.post(incident, RESOLVE_PATH, &json!({ "refs": refs })).await?;
-            let uris = &response["data"]["uris"];
-            self.0.extend(refs.iter().map(|it| ((*it).to_owned(), uris[*it].as_str().map(str::to_owned))));
+            let request = ResolveRequest::of_names(refs.iter().copied().map(str::to_owned).collect(), Vec::new());
+            let mut uris = ask(run, incident, RESOLVE_AUDIT_NAMES.with(&request)).await?.uris.unwrap_or_default();
+            self.0.extend(refs.iter().map(|it| ((*it).to_owned(), uris.remove(*it))));
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use http::Method;
-use keyward_api::audit::search::{self, Page};
+use keyward_api::audit::search::{Page, SearchRequest};
+use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::names::Party;
@@ -12,7 +12,7 @@ use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The time for which the logins of one page are searched. The result then says how far back it looked.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -36,13 +36,16 @@ impl LastLogins {
         }
 
         let budget = worker.app.barrier.budget(SEARCH_TIME);
-        let mut query = json!({ "actions": ["login"] });
+        let mut query = SearchRequest { actions: Some(vec!["login".to_owned()]), ..SearchRequest::default() };
+        let route = SEARCH_AUDIT.declaration;
         while !ids.is_empty() {
-            query["subjects"] = ids.iter().map(|id| id.to_uuid()).collect();
-            let page: Page = match caller.send(worker, (Method::POST, search::PATH), &query, "").await {
-                Ok((_, response)) => keyward_api::parse(&response["data"])?,
+            query.subjects = Some(ids.iter().map(|id| id.to_uuid()).collect());
+            let mut call = SEARCH_AUDIT.with(&query);
+            let body = call.request.body.take().unwrap_or_default();
+            let page = match caller.send(worker, (route.method.http(), route.path), &body, "").await {
+                Ok((_, response)) => call.read(&response)?,
                 Err(Refusal::Denied) => {
-                    logins.gaps.insert(format!("last logins need `update` on `{}`", search::PATH));
+                    logins.gaps.insert(format!("last logins need `update` on `{}`", route.path));
                     break;
                 }
                 Err(refusal) => return Err(refusal),
@@ -56,7 +59,7 @@ impl LastLogins {
                 logins.since = logins.since.take().max(Some(reached));
                 break;
             }
-            query["after"] = next.into();
+            query.after = Some(next);
         }
 
         Ok(logins)
