@@ -179,7 +179,7 @@ fn wrap_ttl_applies_only_to_the_main_request() {
         .on("GET /v1/sys/leader", 200, json!({"ha_enabled": false}))
         .on("GET /v1/sys/cluster/members", 200, envelope(&json!({"members": []})))
         .on("GET /v1/sys/key-status", 200, envelope(&json!({"term": 1})))
-        .on("GET /v1/sys/audit-heads", 200, envelope(&json!({"heads": [{"checkpoint": "{}"}]})));
+        .on("GET /v1/sys/audit-heads", 200, envelope(&json!({"heads": [{"stream": "n-1", "seq": 1, "hash": "", "key": "", "taken": "", "checkpoint": "{}"}]})));
     let ttl = [("KEYWARD_TOKEN", "test-token"), ("KEYWARD_WRAP_TTL", "60s")];
     let home = tempfile::tempdir().unwrap();
     for (line, request) in [

@@ -3,6 +3,8 @@
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 
+use keyward_api::routes::audit::{CHECK_AUDIT_CHAINS, SEARCH_AUDIT};
+
 use crate::call::Call;
 use crate::context::Context;
 use crate::pages::has_engine;
@@ -116,7 +118,7 @@ async fn is_in_use(context: &Context, page: &str) -> bool {
 
 /// The page after a login. Whoever looks after neither the server nor the team comes for secrets.
 pub(crate) async fn first_page(context: &Context) -> &'static str {
-    let duties = [SEE_MOUNTS, SEE_PEOPLE, SEE_RULES, ("update", "sys/audit-search")];
+    let duties = [SEE_MOUNTS, SEE_PEOPLE, SEE_RULES, ("update", SEARCH_AUDIT.declaration.path)];
     if context.permits(duties).await.contains(&true) { "today" } else { "secrets" }
 }
 
@@ -248,7 +250,11 @@ const SECTIONS: &[Section] = &[
         label: "Audit",
         group: "Operations",
         icon: "M3 2h10v12H3zM6 5.5h4M6 8h4M6 10.5h2",
-        tabs: &[tab("Audit", "audit", &[("update", "sys/audit-search"), ("read", "sys/audit-chain")])],
+        tabs: &[tab(
+            "Audit",
+            "audit",
+            &[("update", SEARCH_AUDIT.declaration.path), ("read", CHECK_AUDIT_CHAINS.declaration.path)],
+        )],
         others: &["audit"],
     },
 ];
