@@ -1,6 +1,8 @@
 //! Node status: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status` and other read-only operator endpoints.
 
+use keyward_api::audit::{AuditKey, Heads, StreamHead};
 use keyward_api::health::Condition;
+use keyward_api::routes::audit::{GET_AUDIT_KEY, LIST_AUDIT_HEADS};
 use keyward_api::status::{NodeFormats, SealStatus};
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::health::{NodeHealth, names};
@@ -13,6 +15,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::{AuditRead, SysOperate};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, RunsOn, SYS_READ, ScopeRule};
 use keyward_core::runtime::pause;
 use keyward_core::runtime::worker::Worker;
@@ -56,18 +59,16 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.audit-key",
         is_essential: true,
-        pattern: "audit-key",
         scopes: ScopeRule::AnyOf(&[AuditRead]),
-        handler: Handler::Sync(|context, _| Ok(ApiResponse::injected(&audit_key(context.worker)))),
-        ..SYS_READ
+        handler: Handler::Sync(|context, _| respond(&GET_AUDIT_KEY, &audit_key(context.worker))),
+        ..SYS_READ.serving(&GET_AUDIT_KEY)
     },
     Endpoint {
         name: "sys.audit-heads",
         is_essential: true,
-        pattern: "audit-heads",
         scopes: ScopeRule::AnyOf(&[AuditRead]),
-        handler: Handler::Sync(|context, _| Ok(ApiResponse::data(&audit_heads(context.worker)?))),
-        ..SYS_READ
+        handler: Handler::Sync(|context, _| respond(&LIST_AUDIT_HEADS, &audit_heads(context.worker)?)),
+        ..SYS_READ.serving(&LIST_AUDIT_HEADS)
     },
     Endpoint {
         name: "sys.config.cors",
@@ -317,35 +318,35 @@ fn own_node_url(worker: &Worker) -> String {
 
 /// Returns the inputs for verifying the audit log: this node's stream id, the public key for its checkpoints, and the
 /// local directory of its files.
-fn audit_key(worker: &Worker) -> Value {
+fn audit_key(worker: &Worker) -> AuditKey {
     let journal = worker.app.journal();
     let folder = std::path::absolute(worker.app.config.data.join("audit")).unwrap_or_default();
-    json!({
-        "stream": journal.stream(),
-        "key": worker.app.audit_key(),
-        "algorithm": "ed25519",
-        "folder": folder,
-        "members": worker.app.barrier.node().members().len(),
-    })
+    AuditKey {
+        stream: journal.stream().to_owned(),
+        key: worker.app.audit_key(),
+        algorithm: "ed25519".to_owned(),
+        folder: folder.to_string_lossy().into_owned(),
+        members: worker.app.barrier.node().members().len(),
+    }
 }
 
 /// Returns the signed head of each node's audit stream.
-fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
+fn audit_heads(worker: &Worker) -> Result<Heads, Refusal> {
     let names = rows::nodes(worker.reader())?;
     let rendered = audit_heads::all(worker.reader())?.into_iter().map(|(head, row)| {
         let of_stream = |node: &NodeRow| head.stream.starts_with(&node.node.to_uuid());
         let name = names.iter().find(|(_, node)| of_stream(node)).map(|(_, node)| node.name.clone());
-        json!({
-            "stream": head.stream,
-            "name": name,
-            "seq": head.seq,
-            "hash": hex::encode(head.hash),
-            "key": hex::encode(head.key),
-            "taken": row.taken.rfc3339(),
-            "checkpoint": head.text,
-        })
+        StreamHead {
+            stream: head.stream,
+            name,
+            seq: head.seq,
+            hash: hex::encode(head.hash),
+            key: hex::encode(head.key),
+            taken: row.taken.rfc3339(),
+            checkpoint: head.text,
+        }
     });
-    Ok(json!({ "heads": rendered.collect::<Vec<_>>() }))
+    Ok(Heads { heads: rendered.collect() })
 }
 
 fn host_info(worker: &Worker) -> Value {
