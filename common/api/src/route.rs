@@ -305,6 +305,12 @@ impl Declaration {
         capture(self.path, path, &mut vec![""; self.wildcards.len()])
     }
 
+    /// The path from the root with the names of its wildcards, as in OpenAPI.
+    pub fn template(&self) -> String {
+        let path = self.fill(&mut |index, _| format!("{{{}}}", self.wildcards[index].name));
+        if path.starts_with('/') { path } else { format!("/v1/{path}") }
+    }
+
     /// The path with each wildcard replaced. `text` gets its index, and whether it stands for one segment.
     pub fn fill(&self, text: &mut dyn FnMut(usize, bool) -> String) -> String {
         let mut indexes = 0..;

@@ -107,11 +107,11 @@ fn every_endpoint_that_writes_declares_its_effect() {
     assert_eq!(names_where(|endpoint| endpoint.writes && endpoint.effect == Effect::Undeclared), [""; 0]);
 }
 
-/// The native API parses its bodies strictly. Elsewhere, an undeclared parameter would be ignored without a warning.
+/// Keyward's own routes parse their bodies strictly. Elsewhere, an undeclared parameter would be ignored without a warning.
 #[test]
 fn every_endpoint_with_a_body_declares_its_parameters() {
     const TAKE_ANY_NAMES: &[&str] = &["kv1.write", "store.kv1.write", "cubbyhole.write", "sys.wrapping.wrap"];
-    const PARSE_THEIR_BODY: &[&str] = &["sys.mounts.store", "sys.restore.check", "sys.raft.bootstrap.answer"];
+    const PARSE_THEIR_BODY: &[&str] = &["sys.raft.bootstrap.answer"];
     const ONLY_REFUSE: &[&str] = &[
         "ssh.otp.",
         "identity.mfa.method.other",
@@ -125,6 +125,7 @@ fn every_endpoint_with_a_body_declares_its_parameters() {
     ];
     let is_exempt = |it: &Endpoint| {
         it.is_published
+            || it.route.is_some()
             || [TAKE_ANY_NAMES, PARSE_THEIR_BODY, ONLY_REFUSE].concat().iter().any(|name| it.name.starts_with(name))
     };
     let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());

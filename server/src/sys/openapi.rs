@@ -1,6 +1,8 @@
 //! `sys/internal/specs/openapi`: an OpenAPI document for the mounts visible to the caller, generated from the endpoint
 //! table.
 
+pub mod declared;
+
 use std::collections::BTreeSet;
 
 use keyward_core::error::Refusal;
@@ -12,6 +14,18 @@ use keyward_policy::{Operation, needs_sudo};
 use keyward_wire::fields::{Field, Support, Type};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
+
+/// The document of Keyward's own routes, which a test of `keyward-api` writes.
+pub(crate) static DOCUMENT: &str = include_str!("../../../docs/reference/openapi.json");
+
+/// A parameter, as help shows it.
+#[derive(Clone)]
+pub struct Parameter {
+    /// Its name.
+    pub name: String,
+    kind: String,
+    schema: Value,
+}
 
 /// The OpenAPI endpoint.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
@@ -67,8 +81,9 @@ fn help(mount: &Mount, path: &str) -> Option<Value> {
         if endpoint.verbs.contains(&verb) {
             describe(&mut paths, mount, endpoint, verb);
             text += &format!("{verb:?} {}{}\n", mount.path, endpoint.pattern);
-            for field in parameters(mount, endpoint, verb) {
-                text += format!("    {} ({}) {}", field.name(), type_name(field), support(field).1).trim_end();
+            for Parameter { name, kind, schema } in parameters(mount, endpoint, verb) {
+                text +=
+                    format!("    {name} ({kind}) {}", schema["description"].as_str().unwrap_or_default()).trim_end();
                 text += "\n";
             }
         }
@@ -129,11 +144,11 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
 
     if matches!(method, "post" | "patch") {
         let media = if method == "post" { "application/json" } else { "application/merge-patch+json" };
-        let properties: Value = fields.map(|field| (field.name(), schema(field))).collect();
+        let properties: Value = fields.map(|field| (field.name, field.schema)).collect();
         let schema = json!({ "type": "object", "properties": properties });
         operation["requestBody"] = json!({ "content": { media: { "schema": schema } } });
     } else {
-        query.extend(fields.map(|field| json!({ "name": field.name(), "in": "query", "schema": schema(field) })));
+        query.extend(fields.map(|field| json!({ "name": field.name, "in": "query", "schema": field.schema })));
         operation["parameters"] = query.into();
     }
     let item = &mut paths[format!("/{path}")];
@@ -176,7 +191,11 @@ fn template(endpoint: &Endpoint) -> (String, Vec<Value>) {
 }
 
 /// The parameters of one verb. As in Vault, a read also declares those of its path's write, only to check their types.
-fn parameters(mount: &Mount, endpoint: &Endpoint, verb: Operation) -> Vec<&'static Field> {
+fn parameters(mount: &Mount, endpoint: &Endpoint, verb: Operation) -> Vec<Parameter> {
+    if let Some(route) = endpoint.route {
+        return declared::parameters(route).to_vec();
+    }
+
     let mut fields = Field::flatten(endpoint.fields);
     fields.retain(|field| !field.is_captured());
     let is_write = |other: &&Endpoint| {
@@ -190,7 +209,9 @@ fn parameters(mount: &Mount, endpoint: &Endpoint, verb: Operation) -> Vec<&'stat
         fields.retain(|field| selects(field.name()) || Field::named(write.fields, field.name()).is_none());
     }
 
-    fields
+    let parameter =
+        |field: &Field| Parameter { name: field.name().into(), kind: type_name(field).into(), schema: schema(field) };
+    fields.into_iter().map(parameter).collect()
 }
 
 fn schema(field: &Field) -> Value {

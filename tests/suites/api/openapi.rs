@@ -2,6 +2,7 @@
 
 mod client;
 mod credentials;
+mod engines;
 mod reviews;
 mod routes;
 mod schema;
@@ -20,6 +21,7 @@ const TESTED_TAGS: &[&str] = &[
     "audit",
     "break-glass",
     "bulk",
+    "engines",
     "events",
     "execute",
     "grants",
@@ -66,7 +68,7 @@ fn list(value: &Value) -> &[Value] {
 #[test]
 fn the_server_sends_the_checked_in_document_without_a_token() {
     let served = Server::dev().client().send("GET", "/api/openapi.json", &[], None).unwrap().expect(200).json();
-    assert!(served == *DOCUMENT, "run the tests of keyward-server with KEYWARD_BLESS=1");
+    assert!(served == *DOCUMENT, "run the tests of keyward-api with KEYWARD_BLESS=1");
 }
 
 #[test]

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use keyward_server::plugins::REGISTRY;
+use keyward_server::sys::openapi::declared;
 use keyward_tests::client::{Client, Response};
 use keyward_tests::server::Server;
 use keyward_tests::tenant;
@@ -210,8 +211,11 @@ impl Attempt {
             return Vec::new();
         };
 
-        let is_declared =
-            |body: &Map<String, Value>| body.keys().all(|name| Field::named(endpoint.fields, name).is_some());
+        let takes = |name: &String| match endpoint.route {
+            Some(route) => declared::parameters(route).iter().any(|parameter| parameter.name == *name),
+            None => Field::named(endpoint.fields, name).is_some(),
+        };
+        let is_declared = |body: &Map<String, Value>| body.keys().all(takes);
         let bodies = self.widening().into_iter().filter(|body| body.as_object().is_some_and(is_declared));
         bodies.map(|body| Request::post(probe.request.path(), &body)).collect()
     }

@@ -14,6 +14,15 @@ use serde_json::json;
 const RENDERED_MAX: Duration = Duration::from_secs(60);
 
 #[test]
+fn a_generated_client_adds_a_person_and_sets_a_variable() {
+    let python = suite::cache_dir("programs").join("generator/bin/python");
+    if !python.exists() {
+        return prerequisite::skip("generator", format_args!("{} not found", python.display()));
+    }
+    run(Command::new(python).arg("-B").arg(suite::data("generator/flow.py")));
+}
+
+#[test]
 fn hvac() {
     let Some(python) = python() else { return };
     run(Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));

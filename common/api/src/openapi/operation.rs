@@ -71,9 +71,7 @@ impl Document {
             operation["requestBody"] = json!({ "required": !route.has_optional_body, "content": content });
         }
 
-        let path = route.fill(&mut |index, _| format!("{{{}}}", route.wildcards[index].name));
-        let path = if path.starts_with('/') { path } else { format!("/v1/{path}") };
-        let place = &mut self.paths[&path][route.method.http().as_str().to_lowercase()];
+        let place = &mut self.paths[route.template()][route.method.http().as_str().to_lowercase()];
         if !std::mem::replace(place, operation).is_null() {
             self.mistakes.push(format!("{name} has the method and path of another route"));
         }

@@ -117,6 +117,14 @@ fn execute() {
         let dry_run = api.call("execute", &json!({ "dry_run": true, "body": body }));
         assert_eq!(dry_run["errors"][0]["code"], "EGRESS_NOT_ALLOWED");
     }
+
+    let path = json!({ "path": "secret/prod/db" });
+    let set = api.call("setEgressRulesAtPath", &with(&path, &json!({ "body": { "rules": [http] } })));
+    assert_eq!(api.call("getEgressRulesAtPath", &path)["data"]["own"], set["data"]["own"]);
+    assert_eq!(api.call("listEgressRules", &json!({ "limit": 5 }))["data"]["lists"][0], set["data"]["own"]);
+    let tested = api.call("testEgressRules", &with(&path, &json!({ "body": { "url": target.url("/ok") } })));
+    assert_eq!(tested["data"]["rule"], "web");
+    api.call("removeEgressRulesAtPath", &with(&path, &json!({ "cas": set["data"]["own"]["version"] })));
     api.assert_all_called("execute");
 }
 

@@ -1,113 +1,71 @@
-//! The documented operations below `/v1` are exactly the routes of the native API.
-//!
-//! Routes below `/api` are declared together with their description, which a test of the server checks.
+//! The server serves exactly the declared routes. The router below `/api` is built from its declarations.
 
-use std::collections::BTreeSet;
-
-use keyward_core::request::{Head, is_native};
+use keyward_api::route::{Declaration, Method};
+use keyward_core::pipeline::endpoint::{Endpoint, Engine};
 use keyward_core::tables::engine::MountPoint;
 use keyward_policy::Operation as Verb;
 use keyward_server::plugins::REGISTRY;
-use keyward_tests::suite;
 
 use super::operations;
 
-/// Each is like `POST /v1/grants/*/renew`.
-type Routes = BTreeSet<String>;
+#[test]
+fn the_document_has_exactly_the_declared_routes() {
+    let mut declared: Vec<_> =
+        keyward_api::routes::all().map(|it| (it.method.http().to_string(), it.template())).collect();
+    let mut documented: Vec<_> = operations().into_iter().map(|it| (it.method, it.path.to_owned())).collect();
+    declared.sort();
+    documented.sort();
+    assert_eq!(declared, documented);
+}
 
 #[test]
-fn the_document_has_exactly_the_native_routes() {
-    assert_eq!(differences(&served(), &documented()), Vec::<String>::new());
+fn a_request_to_each_route_reaches_its_endpoint() {
+    let below_v1 = keyward_api::routes::all().filter(|route| !route.path.starts_with('/'));
+    let unserved: Vec<_> = below_v1.filter(|route| !is_served(route)).map(|it| (it.method, it.path)).collect();
+    assert_eq!(unserved, []);
 }
 
 #[test]
-fn differences_are_reported_in_both_directions() {
-    let (mut served, mut documented) = (served(), documented());
-    assert!(documented.remove("PUT /v1/secrets/*/owner") && served.remove("POST /v1/grants/*/renew"));
-    assert_eq!(
-        differences(&served, &documented),
-        [
-            "PUT /v1/secrets/*/owner is missing from server/src/api/rest/openapi/",
-            "POST /v1/grants/*/renew has no route"
-        ]
-    );
+fn a_route_without_an_endpoint_is_noticed() {
+    let renewal = keyward_api::routes::grants::RENEW_GRANT.declaration;
+    assert!(is_served(&renewal));
+    assert!(!is_served(&Declaration { method: Method::Delete, ..renewal }));
+    assert!(!is_served(&Declaration { path: "grants/renew", ..renewal }));
 }
 
-fn differences(served: &Routes, documented: &Routes) -> Vec<String> {
-    let missing =
-        served.difference(documented).map(|route| format!("{route} is missing from server/src/api/rest/openapi/"));
-    missing.chain(documented.difference(served).map(|route| format!("{route} has no route"))).collect()
-}
-
-fn documented() -> Routes {
-    let below_v1 = operations().into_iter().filter(|operation| !operation.path.starts_with("/api/"));
-    let pattern = |path: &str| {
-        path.split('/')
-            .map(|segment| if segment.starts_with('{') { "*" } else { segment })
-            .collect::<Vec<_>>()
-            .join("/")
-    };
-    below_v1.map(|operation| format!("{} {}", operation.method, pattern(operation.path))).collect()
-}
-
-fn served() -> Routes {
-    let audit = REGISTRY
-        .engines
-        .iter()
-        .filter(|engine| matches!(engine.mount_point, MountPoint::Fixed(prefix) if prefix.starts_with("audit/")));
-    let mut routes = routes_of_secrets();
+#[test]
+fn every_endpoint_of_the_native_api_has_a_declaration() {
     // AuthZEN lies outside `/v1`, and its standard describes it.
-    for engine in REGISTRY.native.iter().filter(|engine| engine.kind != "authzen").chain(audit) {
-        let MountPoint::Fixed(prefix) = engine.mount_point else { panic!("{} has no fixed path", engine.kind) };
-        for endpoint in engine.endpoints.iter().copied().flatten() {
-            if (prefix, endpoint.pattern) != ("secrets/", "**") {
-                let path = format!("{}/{}", prefix.trim_end_matches('/'), endpoint.pattern);
-                routes.extend(endpoint.verbs.iter().map(|verb| route(*verb, &path)));
-            }
-        }
-    }
-    routes
+    let engines = REGISTRY.native.iter().filter(|engine| engine.kind != "authzen");
+    let endpoints = engines.flat_map(|engine| engine.endpoints.iter().copied().flatten().map(move |it| (engine, it)));
+    let undeclared = endpoints.filter(|(engine, it)| it.route.is_none() && !routes_by_itself(engine, it));
+    assert_eq!(undeclared.map(|(_, it)| it.name).collect::<Vec<_>>(), [""; 0]);
 }
 
-/// The endpoints `secrets/**` leave the routing to two `match` expressions, whose arms are read from their source.
-fn routes_of_secrets() -> Routes {
-    let source = suite::read(suite::root().join("server/features/native/src/secrets/route.rs"));
-    let (by_name, by_id) = source.split_once("\nfn by_id(").unwrap();
-    let mut routes = Routes::new();
-    for (prefix, code) in [("secrets", by_name), ("secrets/*", by_id)] {
-        for (verbs, segments) in code.lines().filter_map(match_arm) {
-            let path = format!("{prefix}/{}", segments.join("/"));
-            routes.extend(verbs.into_iter().map(|verb| route(verb, &path)));
-        }
-    }
-    routes
-}
-
-/// Parses `(Operation::Update, ["versions", number, "enable"]) => …`, unless it only rejects or passes the path on.
-fn match_arm(line: &str) -> Option<(Vec<Verb>, Vec<&str>)> {
-    let (pattern, body) = line.trim_start().strip_prefix('(')?.split_once("])")?;
-    let (names, segments) = pattern.split_once(", [")?;
-    if segments.contains("@ ..") || body.starts_with(" => return Err(") {
-        return None;
-    }
-    let verbs = [Verb::Read, Verb::Update, Verb::Delete].into_iter();
-    let verbs = verbs.filter(|verb| names == "_" || names.contains(&format!("{verb:?}")));
-    let segments = segments.split(", ").filter(|segment| !["", ".."].contains(segment));
-    let segments = segments.map(|segment| if segment.starts_with('"') { segment.trim_matches('"') } else { "*" });
-    Some((verbs.collect(), segments.collect()))
-}
-
-/// Names a route by its HTTP method. The native API takes `PUT` only on some paths, and `POST` means the same there.
-fn route(verb: Verb, pattern: &str) -> String {
-    let pattern = format!("/v1/{}", pattern.trim_end_matches('/'));
-    let path = pattern.replace('*', "1");
-    let method = match verb {
-        Verb::Update if is_native(&path) && Head::read(&"PUT".parse().unwrap(), &path.parse().unwrap()).is_ok() => {
-            "PUT".to_owned()
-        }
-        Verb::Update => "POST".to_owned(),
-        Verb::Read => "GET".to_owned(),
-        other => format!("{other:?}").to_uppercase(),
+fn is_served(route: &Declaration) -> bool {
+    let path = route.fill(&mut |_, _| "x".to_owned());
+    let (verb, path) = match route.method {
+        Method::Get => (Verb::Read, path),
+        Method::List => (Verb::List, format!("{}/", path.trim_end_matches('/'))),
+        Method::Put | Method::Post => (Verb::Update, path),
+        Method::Patch => (Verb::Patch, path),
+        Method::Delete => (Verb::Delete, path),
     };
-    format!("{method} {pattern}")
+
+    REGISTRY.engines.iter().chain(REGISTRY.native).any(|engine| {
+        let mount = match engine.mount_point {
+            MountPoint::Fixed(prefix) => prefix.trim_end_matches('/'),
+            MountPoint::Secrets => "x",
+            MountPoint::Auth => "auth/x",
+        };
+        let Some(rest) = path.strip_prefix(mount) else { return false };
+        let (endpoint, is_unsupported, _) = engine.find_endpoint(rest.trim_start_matches('/'), verb);
+        let is_its_own = endpoint.route.is_some_and(|own| (own.method, own.path) == (route.method, route.path));
+        !is_unsupported && (is_its_own || routes_by_itself(engine, endpoint))
+    })
+}
+
+/// The endpoints `secrets/**` compare a request with the declarations themselves. The test of their tag calls each.
+fn routes_by_itself(engine: &Engine, endpoint: &Endpoint) -> bool {
+    matches!(engine.mount_point, MountPoint::Fixed("secrets/")) && endpoint.pattern == "**"
 }
