@@ -2,10 +2,13 @@
 
 use keyward_api::backup::BackupStatusQuery;
 use keyward_api::cluster::Member;
+use keyward_api::deadlines::DeadlinesQuery;
 use keyward_api::error::{Code, Codes};
 use keyward_api::route::Call;
+use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
 use keyward_sdk::{Client, Fault, Target, Trust};
@@ -45,8 +48,12 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
             survey.seals = message(&mut survey, source, &LIST_SEALS.with(&())).unwrap_or_default();
             let services = source.get_data("sys/services", &[]);
             survey.services = services.map_err(|error| failure(&error.into())).transpose();
-            survey.credentials =
-                optional_data(&mut survey, source, keyward_api::deadlines::PATH, &[], Check::Credentials);
+            survey.credentials = optional_message(
+                &mut survey,
+                source,
+                &LIST_DEADLINES.with(&DeadlinesQuery::default()),
+                Check::Credentials,
+            );
             survey.incidents =
                 optional_data(&mut survey, source, "sys/incidents", &[("open", "true")], Check::Incidents);
             survey.engines =
@@ -105,6 +112,19 @@ fn optional_data<T: DeserializeOwned>(
     })
 }
 
+/// Calls a route that the caller's policy may deny. A failure leaves `check` unknown.
+fn optional_message<T: DeserializeOwned>(
+    survey: &mut Survey,
+    client: &Client,
+    call: &Call<T>,
+    check: Check,
+) -> Option<T> {
+    client.find(call).unwrap_or_else(|error| {
+        survey.gaps.push((check, failure(&error.into()).gap(&call.request.path())));
+        None
+    })
+}
+
 /// Queries all members concurrently, so that unreachable ones cost a single timeout.
 fn query_members(survey: &Survey, client: &Client, entry: Node) -> Vec<Node> {
     let members = survey.members();
@@ -154,8 +174,7 @@ fn query(client: &Client) -> Node {
             Err(error) => node.error = node.is_unsealed().then(|| failure(&error.into())),
         }
         if node.has_sink_down() {
-            let response = client.get("sys/audit-sinks", &[]).ok().flatten();
-            node.sinks = response.and_then(|response| response.data()).unwrap_or_default();
+            node.sinks = client.call(&GET_AUDIT_SINKS.with(&())).unwrap_or_default();
         }
     }
 

@@ -5,10 +5,13 @@
 
 use askama::Template;
 use keyward_api::backup::BackupStatusQuery;
+use keyward_api::deadlines::DeadlinesQuery;
+use keyward_api::engines;
 use keyward_api::error::Code;
+use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
-use keyward_api::{deadlines, engines};
+use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
 use keyward_model::OrderBy as _;
 
@@ -18,7 +21,8 @@ use crate::context::Context;
 use crate::reply::{Outcome, Reply};
 
 const METRICS: &str = "sys/metrics";
-const SINKS: &str = "sys/audit-sinks";
+const SINKS: &str = GET_AUDIT_SINKS.declaration.path;
+const DEADLINES: &str = LIST_DEADLINES.declaration.path;
 
 /// The result of the checks for one person.
 pub(in crate::pages) struct Diagnosis {
@@ -83,7 +87,7 @@ async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
     }
 
     if node.has_sink_down() {
-        node.sinks = read(context, sinks, SINKS).await.unwrap_or_default();
+        node.sinks = call_if(context, sinks, GET_AUDIT_SINKS.with(&())).await.unwrap_or_default();
     }
 
     let mut errors = Vec::new();
@@ -101,14 +105,14 @@ async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
         passwords = read(context, true, path).await.inspect_err(|error| note(path, error)).unwrap_or_default();
     }
 
-    let may_read_deadlines = context.may("read", deadlines::PATH).await;
-    let call = Call::get(deadlines::PATH).query("quick", is_quick);
-    let credentials = if may_read_deadlines { context.data(call).await } else { Err(denied()) };
+    let may_read_deadlines = context.may("read", DEADLINES).await;
+    let call = LIST_DEADLINES.with(&DeadlinesQuery { quick: is_quick });
+    let credentials = call_if(context, may_read_deadlines, call).await;
     let engines = read(context, true, engines::PATH).await;
 
     let mut gaps = Vec::new();
     let mut note_gap = |check, path: &str, failure: &Failure| gaps.push((check, convert(path, failure).gap(path)));
-    let credentials = credentials.inspect_err(|error| note_gap(Check::Credentials, deadlines::PATH, error)).ok();
+    let credentials = credentials.inspect_err(|error| note_gap(Check::Credentials, DEADLINES, error)).ok();
     let engines = engines.inspect_err(|error| note_gap(Check::Rules, engines::PATH, error)).unwrap_or_default();
 
     Ok(Survey {
