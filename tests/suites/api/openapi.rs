@@ -1,5 +1,6 @@
 //! The OpenAPI document describes the server: it has the same routes, and real requests and responses fit its schemas.
 
+mod audit;
 mod client;
 mod credentials;
 mod engines;
@@ -27,6 +28,7 @@ const TESTED_TAGS: &[&str] = &[
     "grants",
     "leases",
     "policies",
+    "reports",
     "rotations",
     "sdk",
     "secrets",

@@ -174,18 +174,6 @@ fn events() {
 }
 
 #[test]
-fn audit() {
-    let mut api = Api::start();
-    let accessor = api.set_up("auth/token/create", &json!({}))["auth"]["accessor"].take();
-    let hashed = api.post("resolveAuditNames", &json!({ "uri": URI, "accessor": accessor }))["data"].take();
-    let names = api.post("resolveAuditNames", &json!({ "refs": hashed["refs"], "tokens": [hashed["token"]] }));
-    assert_eq!(names["data"]["tokens"].as_object().unwrap().len(), 1);
-    api.refused("resolveAuditNames", &json!({ "body": {} }));
-    api.call("listAuditRecords", &json!({ "limit": 1 }));
-    api.assert_all_called("audit");
-}
-
-#[test]
 fn api_by_uri() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secrets.yaml");
