@@ -3,16 +3,23 @@
 mod display;
 
 use clap::{Args, Subcommand};
-use keyward_api::approvals::{Answer, CONFIG_PATH, Config, ConfigChange, PATH, Request, RequestPage};
-use keyward_sdk::Response;
+use keyward_api::approvals::{Answer, Config, ConfigChange, InboxQuery, Request};
+use keyward_api::route::Call;
+use keyward_api::routes::approvals::{
+    APPROVE_REQUEST, GET_APPROVAL_SETTINGS, GET_INBOX_REQUEST, LIST_INBOX, REJECT_REQUEST, SET_APPROVAL_SETTINGS,
+    WITHDRAW_REQUEST,
+};
+use keyward_sdk::{Error, Response};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::{Flag, confirm};
-use crate::shared::responses::{all_pages, find};
+use crate::shared::responses::all_pages;
 use crate::terminal::text::escaped;
+
+const APPROVED: &str = "approved";
 
 /// The `approvals` subcommands.
 #[derive(Subcommand)]
@@ -105,9 +112,12 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::Approve(arguments) => approve(session, arguments),
         Command::Reject { reason, which } => {
-            answer(session, &which.id, ("reject", "rejected"), &Answer { reason: reason.clone(), ..Answer::default() })
+            let call = REJECT_REQUEST.at([&which.id], &Answer { reason: reason.clone(), ..Answer::default() });
+            answer(session, &which.id, "rejected", &call)
         }
-        Command::Withdraw(RequestArgument { id }) => answer(session, id, ("withdraw", "withdrew"), &Answer::default()),
+        Command::Withdraw(RequestArgument { id }) => {
+            answer(session, id, "withdrew", &WITHDRAW_REQUEST.at([id], &Answer::default()))
+        }
         Command::Enable(settings) => enable(session, settings),
         Command::Disable => configure(session, &ConfigChange { approvals: Some(0), ..ConfigChange::default() }),
         Command::Config(settings) if settings.change() == ConfigChange::default() => {
@@ -143,8 +153,10 @@ fn enable(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
 
 fn list(session: &mut Session, all: bool, kind: Option<&str>) -> Result<(), CliError> {
     let client = session.client()?;
-    let requests = all_pages(&[("all", all.then_some("true")), ("kind", kind)], |query| {
-        let page: RequestPage = data(&client.get(PATH, query)?.ok_or_else(unsupported)?)?;
+    let requests = all_pages(|after| {
+        let query = InboxQuery { all: all.then_some(true), kind: kind.map(str::to_owned), after, limit: None };
+        let call = LIST_INBOX.with(&query);
+        let page = message(&call, &client.find_encoded(&call.request)?.ok_or_else(unsupported)?)?;
         Ok((page.requests, page.next))
     })?;
     display::list(&mut session.output, &requests, all)
@@ -170,21 +182,21 @@ fn approve(session: &mut Session, Approve { sha256, yes, reason, which }: &Appro
             request.sha256
         }
     };
-    answer(session, id, ("approve", "approved"), &Answer { sha256, reason: reason.clone().unwrap_or_default() })
+    let call = APPROVE_REQUEST.at([id], &Answer { sha256, reason: reason.clone().unwrap_or_default() });
+    answer(session, id, APPROVED, &call)
 }
 
-fn answer(session: &mut Session, id: &str, (verb, done): (&str, &str), answer: &Answer) -> Result<(), CliError> {
-    let response = session.client()?.post(&format!("{PATH}/{id}/{verb}"), answer)?;
+fn answer(session: &mut Session, id: &str, done: &str, call: &Call<Request>) -> Result<(), CliError> {
+    let response = session.client()?.send_encoded(&call.request)?;
     session.output.warnings(&response.body);
-    let request: Request = data(&response)?;
+    let request = message(call, &response)?;
     for warning in request.details.iter().filter(|detail| detail.name == "warning") {
         session.output.hint(&format!("warning: {}", escaped(&warning.value)));
     }
     if !session.output.is_for_person() {
         return display::request(&mut session.output, &request);
     }
-    let count =
-        if verb == "approve" { format!(", with {} approvals", display::count(&request)) } else { String::new() };
+    let count = if done == APPROVED { format!(", with {} approvals", display::count(&request)) } else { String::new() };
     session.output.print_status(&format!("{done} {id}: it is now {}{count}", escaped(&request.state)))
 }
 
@@ -193,27 +205,30 @@ fn fetch(session: &Session, id: &str) -> Result<Request, CliError> {
         let hint = "`keyward approvals list -all` shows your own requests and those that you can answer";
         CliError::Absent(format!("there is no request {id} that you may see"), Some(hint.into()))
     };
-    data(&find(&session.client()?, &format!("{PATH}/{id}"))?.ok_or_else(absent)?)
+    let call = GET_INBOX_REQUEST.at([id], &());
+    match session.client()?.send_encoded(&call.request) {
+        Err(Error::Refused(refusal)) if refusal.status == 404 => Err(absent()),
+        response => message(&call, &response?),
+    }
 }
 
 fn config(session: &Session) -> Result<Config, CliError> {
-    data(&session.client()?.get(CONFIG_PATH, &[])?.ok_or_else(unsupported)?)
+    let call = GET_APPROVAL_SETTINGS.with(&());
+    message(&call, &session.client()?.find_encoded(&call.request)?.ok_or_else(unsupported)?)
 }
 
 fn configure(session: &mut Session, change: &ConfigChange) -> Result<(), CliError> {
-    let response = session.client()?.post(CONFIG_PATH, change)?;
+    let call = SET_APPROVAL_SETTINGS.with(change);
+    let response = session.client()?.send_encoded(&call.request)?;
     session.output.warnings(&response.body);
-    display::config(&mut session.output, &data(&response)?)
+    display::config(&mut session.output, &message(&call, &response)?)
 }
 
-fn data<T: DeserializeOwned>(response: &Response) -> Result<T, CliError> {
-    let is_wrapped = response.body["wrap_info"] != Value::Null;
-    let why = if is_wrapped {
-        "the response is wrapped: use `approvals` without -wrap-ttl"
-    } else {
-        "the response has no data"
-    };
-    response.parse_data::<Option<T>>()?.ok_or_else(|| CliError::Unexpected(why.into()))
+fn message<T: DeserializeOwned>(call: &Call<T>, response: &Response) -> Result<T, CliError> {
+    if response.body["wrap_info"] != Value::Null {
+        return Err(CliError::Unexpected("the response is wrapped: use `approvals` without -wrap-ttl".into()));
+    }
+    Ok(call.read(&response.body)?)
 }
 
 fn unsupported() -> CliError {

@@ -5,7 +5,11 @@ mod read;
 mod request;
 
 use clap::{Subcommand, ValueEnum};
-use keyward_api::break_glass::{Access, Comment, ID_PREFIX, Outcome, Page, ReviewRequest, State};
+use keyward_api::break_glass::{Access, Comment, EmergencyQuery, ID_PREFIX, Outcome, ReviewRequest, State};
+use keyward_api::routes::break_glass::{
+    CLOSE_EMERGENCY_ACCESS, GET_EMERGENCY_ACCESS, LIST_EMERGENCY_ACCESSES, REJECT_EMERGENCY_ACCESS,
+    REVIEW_EMERGENCY_ACCESS,
+};
 use keyward_model::text::pasted;
 use keyward_sdk::Client;
 
@@ -14,6 +18,9 @@ use crate::error::CliError;
 use crate::shared::flags::id_with;
 use crate::shared::responses::all_pages;
 use crate::terminal::text::escaped;
+
+/// The caller's accesses that await a further step.
+const OWN_OPEN: EmergencyQuery = EmergencyQuery { after: None, open: Some(true), own: Some(true) };
 
 /// The `break-glass` subcommands.
 #[derive(Subcommand)]
@@ -78,8 +85,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Close { comment, id } => close(session, id.as_deref(), comment.clone()),
         Command::Review { outcome, notes, id } => review(session, id, *outcome, notes.clone()),
         Command::List { all } => {
-            let query: &[_] = if *all { &[] } else { &["open"] };
-            let accesses = list(&session.client()?.plain(), query)?;
+            let query = EmergencyQuery { open: (!*all).then_some(true), ..EmergencyQuery::default() };
+            let accesses = list(&session.client()?.plain(), &query)?;
             describe::table(session, &accesses)
         }
         Command::Show { id } => {
@@ -94,9 +101,9 @@ fn close(session: &mut Session, id: Option<&str>, comment: Option<String>) -> Re
     let client = session.client()?.plain();
     let access = id.map_or_else(|| only_running(&client), |id| fetch(&client, id))?;
     // A requester withdraws a request by rejecting it.
-    let step = if access.state == State::Pending { "reject" } else { "close" };
+    let step = if access.state == State::Pending { REJECT_EMERGENCY_ACCESS } else { CLOSE_EMERGENCY_ACCESS };
     let body = Comment { comment, reason: None };
-    let access = client.post(&format!("break-glass/{}/{step}", access.id), &body)?.parse()?;
+    let access = client.call(&step.at([&access.id], &body))?;
     describe::result(session, &access)
 }
 
@@ -107,13 +114,13 @@ fn review(session: &mut Session, id: &str, outcome: OutcomeName, notes: Option<S
         OutcomeName::Unjustified => Outcome::Unjustified,
     };
     let body = ReviewRequest { outcome, notes };
-    let access = session.client()?.plain().post(&format!("break-glass/{id}/review"), &body)?.parse()?;
+    let access = session.client()?.plain().call(&REVIEW_EMERGENCY_ACCESS.at([id], &body))?;
     describe::result(session, &access)
 }
 
 /// The caller's pending or active access, if there is exactly one.
 fn only_running(client: &Client) -> Result<Access, CliError> {
-    let mut running = list(client, &["open", "own"])?;
+    let mut running = list(client, &OWN_OPEN)?;
     running.retain(|access| matches!(access.state, State::Pending | State::Active));
     if running.len() > 1 {
         let ids: Vec<_> = running.iter().map(|access| escaped(&access.id)).collect();
@@ -126,16 +133,16 @@ fn only_running(client: &Client) -> Result<Access, CliError> {
 }
 
 /// Reads all pages, the newest access first.
-fn list(client: &Client, filters: &[&str]) -> Result<Vec<Access>, CliError> {
-    let query: Vec<_> = filters.iter().map(|name| (*name, Some("true"))).collect();
-    all_pages(&query, |query| {
-        let page: Page = client.get("break-glass", query)?.ok_or_else(unsupported)?.parse()?;
+fn list(client: &Client, query: &EmergencyQuery) -> Result<Vec<Access>, CliError> {
+    all_pages(|after| {
+        let call = LIST_EMERGENCY_ACCESSES.with(&EmergencyQuery { after, ..*query });
+        let page = client.find(&call)?.ok_or_else(unsupported)?;
         Ok((page.accesses, page.next))
     })
 }
 
 fn fetch(client: &Client, id: &str) -> Result<Access, CliError> {
-    Ok(client.get(&format!("break-glass/{id}"), &[])?.ok_or_else(unsupported)?.parse()?)
+    client.find(&GET_EMERGENCY_ACCESS.at([id], &()))?.ok_or_else(unsupported)
 }
 
 fn unsupported() -> CliError {

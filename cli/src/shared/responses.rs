@@ -6,7 +6,7 @@ use std::iter::once;
 use keyward_api::route::Call;
 use keyward_api::status::{Health, SealStatus};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error, Method, Response};
+use keyward_sdk::{Client, Error, Method, Reply, Response};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -30,6 +30,14 @@ pub(crate) fn find(client: &Client, path: &str) -> Result<Option<Response>, Erro
     match client.get(path, &[]) {
         Err(Error::Refused(refusal)) if refusal.status == 404 => Ok(None),
         other => other,
+    }
+}
+
+/// Calls one of Keyward's own routes. `None` for any 404, also one with a message.
+pub(crate) fn find_reply<T: DeserializeOwned>(client: &Client, call: &Call<T>) -> Result<Option<Reply<T>>, Error> {
+    match client.call_for_reply(call) {
+        Err(Error::Refused(refusal)) if refusal.status == 404 => Ok(None),
+        other => other.map(Some),
     }
 }
 

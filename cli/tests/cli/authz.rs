@@ -12,13 +12,26 @@ const DRAFTS: &str = "POST /v1/policies/drafts";
 fn validation(loses_own: bool) -> Value {
     let effect = |subject: &str| json!({"subject": subject, "action": "read", "resource": "keyward+kv2://secret/a", "why": "rule `x#0`"});
     json!({"valid": true, "errors": [], "warnings": [], "readings": [{"given": "team", "read_as": "group"}], "base_version": "pv_4",
-        "effects": {"gains": [effect("policy:ci")], "loses": [effect("entity:web")]}, "loses_own": loses_own})
+        "effects": {"gains": [effect("policy:ci")], "loses": [effect("entity:web")]}, "loses_own": loses_own,
+        "approvals_needed": 0, "lints": [], "failed_tests": []})
+}
+
+fn draft(state: &str, own: bool) -> Value {
+    json!({"id": "pd_1", "state": state, "own": own, "base_version": "pv_4", "created": "2026-12-22T14:05:31Z",
+        "authors": [], "changes": [{"name": "pay", "language": "cedar", "text": "x"}], "tests": [],
+        "content_sha256": "ab", "approvals": [], "approvals_needed": 1})
+}
+
+fn document(text: &str) -> Value {
+    json!({"name": "pay", "language": "cedar", "text": text, "version": "pv_4"})
 }
 
 fn server(validation: Value) -> Responder {
+    let mut created = draft("draft", true);
+    created.as_object_mut().unwrap().extend(validation.as_object().unwrap().clone());
     Responder::start()
         .on(VALIDATE, 200, validation)
-        .on(DRAFTS, 201, json!({"id": "pd_1"}))
+        .on(DRAFTS, 201, created)
         .on("POST /v1/policies/drafts/pd_1/activate", 200, json!({"version": "pv_5"}))
         .on("POST /v1/policies/drafts/pd_1/withdraw", 204, Value::Null)
 }
@@ -106,17 +119,13 @@ fn change_that_needs_an_approval_fails_until_it_is_in_force() {
     const SUBMIT: &str = "POST /v1/policies/drafts/pd_1/submit";
     let mut found = validation(false);
     found["approvals_needed"] = json!(1);
-    let draft = |state: &str, own: bool| {
-        json!({"id": "pd_1", "state": state, "own": own, "base_version": "pv_4", "approvals_needed": 1,
-            "changes": [{"name": "pay", "language": "cedar", "text": "x"}]})
-    };
     let write = ["authz", "policy", "write", "-yes", "-reason=new", "pay", "-"];
     for (earlier, code, submitted, activated) in
         [(draft("approved", false), 2, 1, 0), (draft("in_review", true), 2, 0, 0), (draft("approved", true), 0, 0, 1)]
     {
         let server = server(found.clone()).on("GET /v1/policies/drafts", 200, json!({"drafts": [earlier]}));
         let server = server.on(SUBMIT, 200, draft("in_review", true));
-        let server = server.on("GET /v1/policies/documents/pay", 200, json!({"text": "old"}));
+        let server = server.on("GET /v1/policies/documents/pay", 200, document("old"));
         let run = server.run(&write, "x").expect(code);
         assert_eq!(run.err.contains("`keyward approvals approve pd_1`"), code == 2, "{}", run.err);
         assert_eq!(
@@ -125,7 +134,7 @@ fn change_that_needs_an_approval_fails_until_it_is_in_force() {
         );
     }
 
-    let in_force = server(found.clone()).on("GET /v1/policies/documents/pay", 200, json!({"text": "x"}));
+    let in_force = server(found.clone()).on("GET /v1/policies/documents/pay", 200, document("x"));
     let run = in_force.run(&write, "x").expect(0);
     assert!(run.out.ends_with("version pv_4 is in force\n"), "{}", run.out);
     assert_eq!(in_force.count(DRAFTS), 0, "the same text needs no approval");

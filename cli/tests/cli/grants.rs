@@ -204,7 +204,7 @@ fn grants_are_listed_shown_and_revoked() {
         "uses_remaining": 1, "cnf": null, "subject": "token:x"});
     let server = Responder::start()
         .on("GET /v1/grants?limit=1000", 200, json!({"grants": [grant], "next": "gr_1"}))
-        .on("GET /v1/grants?limit=1000&after=gr_1", 200, json!({"grants": [], "next": null}))
+        .on("GET /v1/grants?after=gr_1&limit=1000", 200, json!({"grants": [], "next": null}))
         .on(
             "GET /v1/grants?limit=1000&prefix=keyward%2Bkv2%3A%2F%2Fsecret%2Fprod%2Fapp%2Fdb",
             200,

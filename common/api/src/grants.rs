@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::{Hidden, SecretData};
+use crate::Hidden;
 
 /// The members that every description of a grant has.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -212,22 +212,4 @@ pub struct Revoked {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     pub leases: Option<u64>,
-}
-
-/// The response to `POST secrets/read` or `POST leases`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct GrantedRead {
-    /// The value of the secret.
-    pub data: Option<SecretData>,
-    /// The version, a number or a string.
-    pub version: Value,
-    /// When the version was written, in RFC 3339.
-    pub created: Option<String>,
-    /// The id of a new lease.
-    pub lease_id: Option<String>,
-    /// The TTL of that lease in seconds.
-    pub ttl_seconds: u64,
-    /// The grant after this use.
-    pub grant: GrantUse,
 }

@@ -4,12 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_api::Hidden;
+use keyward_api::Nullable;
+use keyward_api::grant_requests::GrantRequest;
+use keyward_api::grants::{IssuedGrant, RevocationQuery};
 use keyward_api::routes::execute::EXECUTE;
+use keyward_api::routes::grants::{ISSUE_GRANT, REVOKE_GRANT};
 use keyward_sdk::GRANT_HEADER;
 use reqwest::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::execute::{Answer, Execute};
 use crate::reads::read_request;
@@ -53,19 +55,7 @@ pub enum GrantAction {
 pub struct Grant {
     client: Client,
     reference: Arc<Reference>,
-    issued: Issued,
-}
-
-#[derive(Clone, Deserialize)]
-struct Issued {
-    grant_id: String,
-    handle: Hidden,
-    cnf: Option<Binding>,
-}
-
-#[derive(Clone, Deserialize)]
-struct Binding {
-    jkt: Option<String>,
+    issued: Arc<IssuedGrant>,
 }
 
 impl Client {
@@ -84,23 +74,24 @@ impl Client {
     pub async fn grant_async(&self, reference: &str, options: &GrantOptions) -> Result<Grant> {
         let reference = Arc::new(Reference::parse(reference)?);
         let GrantOptions { action, purpose, ttl, max_uses } = options;
-        let mut body = json!({
-            "uri": reference.uri,
-            "action": action,
-            "purpose": purpose,
-            "ttl_seconds": ttl.map(|ttl| ttl.as_secs()),
-            "max_uses": max_uses,
-        });
+        let action = match action {
+            GrantAction::Read => "read",
+            GrantAction::Use => "use",
+        };
+        let body = GrantRequest {
+            uri: reference.uri.clone(),
+            action: Some(action.into()),
+            purpose: purpose.clone().or_else(|| self.shared().settings.purpose.clone()),
+            ttl_seconds: ttl.map(|ttl| ttl.as_secs()),
+            // Null would mean any number.
+            max_uses: max_uses.map_or(Nullable::Absent, |uses| Some(u64::from(uses)).into()),
+            ..GrantRequest::default()
+        };
 
-        // A null is not the default: as `max_uses`, it means any number.
-        if let Value::Object(members) = &mut body {
-            members.retain(|_, value| !value.is_null());
-        }
-
-        let request = Request { proves_key: true, ..Request::post("grants", &self.shared().with_purpose(body))? };
+        let request = Request { proves_key: true, ..Request::post(ISSUE_GRANT.declaration.path, &body)? };
         let shared = Arc::clone(self.shared());
         let (reply, _) = self.shared().runtime.change(async move { shared.issue(request).await }).await?;
-        Ok(Grant { client: self.clone(), reference, issued: reply.body })
+        Ok(Grant { client: self.clone(), reference, issued: Arc::new(reply.body) })
     }
 
     /// Lets the server make a call with secrets. Slots and `capture` take references; `grants` are by slot name.
@@ -151,7 +142,7 @@ impl Client {
 impl Grant {
     /// The public id, `gr_…`.
     pub fn id(&self) -> &str {
-        &self.issued.grant_id
+        &self.issued.summary.grant_id
     }
 
     /// The URI of the secret.
@@ -161,7 +152,7 @@ impl Grant {
 
     /// The thumbprint of the DPoP key to which the server bound the grant.
     pub fn key_thumbprint(&self) -> Option<&str> {
-        self.issued.cnf.as_ref()?.jkt.as_deref()
+        self.issued.summary.cnf.as_ref()?.jkt.as_deref()
     }
 
     /// Reads the secret, which takes one use. Never cached.
@@ -196,7 +187,8 @@ impl Grant {
     /// # Errors
     /// As [`Grant::revoke`].
     pub async fn revoke_async(&self) -> Result<()> {
-        self.client.send(Request::new(Method::DELETE, format!("grants/{}", self.id()))).await
+        let path = REVOKE_GRANT.at([self.id()], &RevocationQuery::default()).request.path();
+        self.client.send(Request::new(Method::DELETE, path)).await
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keyward_api::error::GUARD_HEADER;
+use keyward_api::questions::ExplainRequest;
 use keyward_api::route;
+use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_model::text::pasted;
 use keyward_model::{Secret, Timestamp};
 use parking_lot::Mutex;
@@ -247,15 +249,15 @@ impl Context {
     /// with a purpose, a ticket or a second factor.
     pub(crate) async fn may_try(&self, action: &str, uri: Option<&str>) -> bool {
         let Some(uri) = uri else { return true };
-        let call = Call::ask("policies/explain").body(json!({ "uri": uri, "action": action }));
-        let Ok(answer) = self.send(call).await else { return true };
+        let question =
+            ExplainRequest { uri: Some(uri.into()), action: Some(action.into()), ..ExplainRequest::default() };
+        let Ok(answer) = self.call(EXPLAIN_DECISION.with(&question)).await else { return true };
 
-        let is_empty = |name: &str| answer[name].as_array().is_some_and(Vec::is_empty);
-        let mut policies = answer["acl"]["policies"].as_array().into_iter().flatten();
-        answer["decision"] == "allow"
-            || !is_empty("near_misses")
-            || !is_empty("determining")
-            || policies.any(|policy| policy["effect"] == "conditions")
+        // Both lists are absent if the person is not told the reasons.
+        answer.decision == "allow"
+            || answer.near_misses.is_none_or(|rules| !rules.is_empty())
+            || answer.determining.is_none_or(|rules| !rules.is_empty())
+            || answer.acl.iter().flat_map(|acl| &acl.policies).any(|policy| policy.effect == "conditions")
     }
 
     pub(crate) fn has_session_ended(&self) -> bool {

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use keyward_api::approvals::{PATH as INBOX, Request};
+use keyward_api::approvals::{Answer, Request};
 use keyward_api::directory::short_name;
 use keyward_api::grant_requests::AccessRequest;
-use keyward_api::grants::IssuedGrant;
+use keyward_api::routes::approvals::{COLLECT_GRANT, GET_INBOX_REQUEST, REQUEST_GRANT, WITHDRAW_REQUEST};
 use keyward_api::team::{BorrowRequest, Level};
 use keyward_model::text::{printable, quoted};
-use keyward_sdk::{Client, DpopSigner};
-use serde_json::{Value, json};
+use keyward_sdk::{Client, DpopSigner, Reply};
 
 use super::borrow;
 use crate::command::Session;
@@ -24,7 +23,6 @@ use crate::shared::grants::{Purpose, now};
 use crate::shared::secret;
 use crate::terminal::text::escaped;
 
-const PATH: &str = "sys/access-requests";
 /// The first delay between two looks at a request. It doubles up to [`POLL_MAX`], since each look is audited.
 const POLL_MIN: Duration = Duration::from_millis(250);
 const POLL_MAX: Duration = Duration::from_secs(4);
@@ -174,7 +172,7 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let action = action.unwrap_or(secret::default_action(&uri.base(), &arguments.name));
     let body = AccessRequest {
         uri: uri.to_string(),
-        action: action.into(),
+        action: Some(action.into()),
         destination: arguments.destination.requested(),
         purpose: arguments.purpose.purpose.clone(),
         reason: arguments.reason.clone(),
@@ -195,8 +193,7 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
         ));
     }
 
-    let mut response = proving.post(PATH, &body)?;
-    let made: Request = response.parse_data()?;
+    let Reply { message: made, mut response } = proving.call_for_reply(&REQUEST_GRANT.with(&body))?;
     let id = id(&made.id).map_err(|_| CliError::Unexpected("it names no request".into()))?;
     let approve = format!("another person approves it with: `keyward approvals approve {id}`");
     let Some((wait_s, handles)) = wait_s.zip(handles) else {
@@ -215,7 +212,7 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let answered = wait(&client, &id, wait_s)?;
     if sender.is_some() && answered.state == "pending" {
         // The key is stored only with a grant, so nobody could collect this request later.
-        client.post(&format!("{INBOX}/{id}/withdraw"), &json!({}))?;
+        client.call(&WITHDRAW_REQUEST.at([&id], &Answer::default()))?;
         let what = format!("the request {id} had no answer in time, and is withdrawn; no grant was made");
         return Err(CliError::Absent(what, Some("with -bind, only the command that asks can collect".to_owned())));
     }
@@ -231,7 +228,7 @@ pub(super) fn wait(client: &Client, id: &str, wait_s: u64) -> Result<Request, Cl
     let mut delay = POLL_MIN;
     loop {
         let left = Duration::from_secs(wait_s).saturating_sub(began.elapsed());
-        match client.get_data::<Request>(&format!("{INBOX}/{id}"), &[]).map_err(CliError::from) {
+        match client.find(&GET_INBOX_REQUEST.at([id], &())).map_err(CliError::from) {
             Ok(request) => {
                 let request = request.ok_or_else(|| CliError::Absent(format!("you have no request `{id}`"), None))?;
                 if request.state != "pending" || left.is_zero() {
@@ -279,17 +276,16 @@ fn collect(
     sender: Option<&DpopSigner>,
 ) -> Result<(), CliError> {
     let requested_at = now();
-    let response = client.post(&format!("{PATH}/{id}/collect"), &json!({})).map_err(CliError::from);
+    let response = client.call_for_reply(&COLLECT_GRANT.at([id], &())).map_err(CliError::from);
     if matches!(&response, Err(CliError::Refused(refusal)) if refusal.status == 404) {
         session.output.hint("note: only the token that made a request can collect it, and each login gives a new one");
     }
 
-    let mut response = response?;
-    let grant: IssuedGrant = response.parse_data()?;
+    let Reply { message: grant, mut response } = response?;
     let stored = keep(&grant, &issuer(client), Some(grant.ttl_seconds), requested_at, sender);
     let stored = stored.ok_or_else(|| CliError::Unexpected("it has no grant".into()))?;
     handles.keep(session, vec![StoredGrant { is_approved: true, ..stored }])?;
-    let document: Value = response.body["data"].take();
+    let document = response.body["data"].take();
     let is_for_values = grant.summary.action != USE;
     show(session, handles, document, &[grant])?;
     if is_for_values {

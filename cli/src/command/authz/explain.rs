@@ -3,7 +3,8 @@
 use clap::Args;
 use keyward_api::directory::short_name;
 use keyward_api::explanations::{AclExplanation, AclMatch, Explanation};
-use keyward_api::questions::AccessQuestion;
+use keyward_api::questions::ExplainRequest;
+use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_core::pipeline::team::command_for;
 use keyward_model::text::printable;
 
@@ -43,14 +44,14 @@ pub(crate) struct Explain {
 pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliError> {
     let is_decision = arguments.name.starts_with(DECISION) && !arguments.name.contains('/');
     let body = if is_decision {
-        AccessQuestion { decision_id: Some(arguments.name.clone()), ..Default::default() }
+        ExplainRequest { decision_id: Some(arguments.name.clone()), ..Default::default() }
     } else {
         let action = arguments.destination.action(arguments.action.as_deref())?;
         let uri = secret::target(&arguments.parts, &arguments.name, action.unwrap_or_default())?;
         let (uri, suggested) = secret::for_question(&session.client()?, &arguments.name, uri)?;
         let action = action.unwrap_or(suggested.as_str());
 
-        AccessQuestion {
+        ExplainRequest {
             uri: Some(uri),
             subject: arguments.subject.clone(),
             action: Some(action.into()),
@@ -59,11 +60,11 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
             ..Default::default()
         }
     };
-    let response = session.client()?.plain().post("policies/explain", &body)?;
+    let reply = session.client()?.plain().call_for_reply(&EXPLAIN_DECISION.with(&body))?;
     if !session.output.is_for_person() {
-        return session.output.document(&response.body);
+        return session.output.document(&reply.response.body);
     }
-    session.output.text(&(lines(&response.parse()?).join("\n  ") + "\n"))
+    session.output.text(&(lines(&reply.message).join("\n  ") + "\n"))
 }
 
 /// Formats the decision, followed by one line per reason.

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 use clap::Args;
 use keyward_api::directory::short_name;
-use keyward_api::explanations::{PermittedSubject, WhoCanPage};
-use keyward_api::parse;
-use keyward_api::questions::AccessQuestion;
+use keyward_api::explanations::PermittedSubject;
+use keyward_api::questions::WhoCanRequest;
+use keyward_api::routes::policies::WHO_CAN;
 use keyward_api::team::{Entries, Entry};
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -42,18 +42,18 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     let (uri, suggested) = secret::for_question(&client, &arguments.name, uri)?;
     let action = action.unwrap_or(suggested.as_str());
 
-    let mut body = AccessQuestion {
+    let mut body = WhoCanRequest {
         uri: Some(uri.clone()),
         action: Some(action.into()),
         destination: arguments.destination.requested(),
         purpose: arguments.purpose.clone(),
-        all: Some(true.into()),
+        all: Some(true),
         ..Default::default()
     };
 
-    let mut who: Vec<Value> = Vec::new();
+    let mut who = Vec::new();
     loop {
-        let page: WhoCanPage = client.post("policies/who-can", &body)?.parse()?;
+        let page = client.call(&WHO_CAN.with(&body))?;
         who.extend(page.who);
         if page.next.is_none() || page.next == body.after {
             break;
@@ -68,7 +68,6 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
         return session.output.print_status(&format!("nobody may {action} {}", secret::format_server_uri(&uri)));
     }
 
-    let mut who: Vec<PermittedSubject> = parse(&who.into())?;
     let around = [("path", uri.split_once("://").map_or(uri.as_str(), |(_, path)| path))];
     // All entries are needed only if one writes the path differently than the URI.
     for query in [around.as_slice(), &[]] {
@@ -127,7 +126,7 @@ mod tests {
             json!({"subject": "approle role web", "by": "ACL policy app", "rule": "secret/data/prod/*", "tokens": 14}),
         ];
         assert_eq!(
-            table(parse(&json!(who)).unwrap()),
+            table(keyward_api::parse(&json!(who)).unwrap()),
             "policy:root    ACL policy root                           1 token\n\
              web            ACL policy app: secret/data/prod/*        14 tokens\n"
         );

@@ -1,13 +1,13 @@
 //! `break-glass read`
 
 use clap::Args;
-use keyward_api::break_glass::{Access, AccessUse, State};
-use keyward_api::grants::GrantedRead;
+use keyward_api::break_glass::{Access, EmergencyQuery, State};
+use keyward_api::reads::ReadRequest;
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_model::SecretUri;
 use keyward_sdk::Client;
-use serde_json::json;
 
-use super::{describe, fetch, list};
+use super::{OWN_OPEN, describe, fetch, list};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::grants::value;
@@ -35,19 +35,20 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     let plain = client.plain();
     let access = arguments.id.as_deref().map_or_else(|| choose(&plain, &wanted), |id| fetch(&plain, id))?;
     let uri = requested(&access, &wanted).and_then(|(requested, _)| within(&requested, &wanted)).unwrap_or(wanted);
-    let response = client.with_break_glass(&access.id)?.post("secrets/read", &json!({ "uri": uri.to_string() }))?;
+    let call = READ_SECRET.with(&ReadRequest::of(uri.to_string(), None));
+    let response = client.with_break_glass(&access.id)?.send_encoded(&call.request)?;
     if session.output.wrapped(&response.body)? {
         return Ok(());
     }
 
-    let read: GrantedRead = response.parse()?;
+    let read = call.read(&response.body)?;
     if read.data.is_none() {
         return Err(CliError::Unexpected("it has no value".into()));
     }
 
     // The read is counted even if the value cannot be printed, so the remaining ones are shown in either case.
-    let printed = value::show(session, &read, &response.body, &uri);
-    let after: AccessUse = keyward_api::parse(&response.body["break_glass"])?;
+    let printed = value::show(session, &response.body, &uri, value::version_line(&read, &uri).as_deref());
+    let after = read.break_glass.ok_or_else(|| CliError::missing_field("break_glass"))?;
     session.output.hint(&format!(
         "reads left: {}; the window ends at {}\n  when you are done: keyward break-glass close {}",
         after.uses_remaining,
@@ -71,13 +72,15 @@ fn choose(client: &Client, wanted: &SecretUri) -> Result<Access, CliError> {
         }
     };
 
-    let open = list(client, &["open", "own"])?;
+    let open = list(client, &OWN_OPEN)?;
     let best = open.into_iter().filter_map(|access| Some((rank(&access)?, access))).min_by_key(|(rank, _)| *rank);
     if let Some((_, access)) = best {
         return Ok(access);
     }
 
-    let last = list(client, &["own"])?.into_iter().find(|access| requested(access, wanted).is_some());
+    let last = list(client, &EmergencyQuery { open: None, ..OWN_OPEN })?
+        .into_iter()
+        .find(|access| requested(access, wanted).is_some());
     let mut hints: Vec<_> = last.iter().map(describe::state).collect();
     let name = keyward_model::text::quoted(&secret::name(wanted));
     hints.push(format!("ask for one: keyward break-glass request {name} -reason=… -ticket=…"));

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use keyward_api::break_glass::{self as api, Access, MINUTES_MAX, SECRETS_MAX, State, USES_MAX};
+use keyward_api::routes::break_glass::REQUEST_EMERGENCY_ACCESS;
 use keyward_model::duration::parse_length;
 use keyward_sdk::Client;
 
@@ -50,7 +51,7 @@ pub(super) fn run(session: &mut Session, arguments: &Request) -> Result<(), CliE
         ..api::Request::default()
     };
 
-    let mut access: Access = client.post("break-glass", &request)?.parse()?;
+    let mut access = client.call(&REQUEST_EMERGENCY_ACCESS.with(&request))?;
     if access.state == State::Pending
         && let Some(seconds) = arguments.wait
     {

@@ -1,14 +1,14 @@
 //! Checks that a team can still have its changes and emergencies approved.
 
-use keyward_api::approvals::{CONFIG_PATH, Config};
+use keyward_api::routes::approvals::GET_APPROVAL_SETTINGS;
 use keyward_doctor::{Check, Report};
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Reply};
 
 pub(super) fn check(client: &Client, report: &mut Report) {
     // The token of a monitor need not read these settings. The survey reports any other failure.
-    let Ok(Some(response)) = client.get(CONFIG_PATH, &[]) else { return };
+    let Ok(Reply { message, response }) = client.call_for_reply(&GET_APPROVAL_SETTINGS.with(&())) else { return };
 
-    for obstacle in response.data::<Config>().unwrap_or_default().obstacles {
+    for obstacle in message.obstacles {
         let why = "a break-glass request would lapse unanswered";
         report
             .warn(Check::Rules, &obstacle.what, why, &obstacle.command)

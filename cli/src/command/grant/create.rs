@@ -5,8 +5,8 @@ use std::sync::Arc;
 use clap::Args;
 use keyward_api::Nullable;
 use keyward_api::error::Code;
-use keyward_api::grant_requests::{GrantItem, GrantRequest};
-use keyward_api::grants::IssuedGrants;
+use keyward_api::grant_requests::{GrantBatchRequest, GrantItem};
+use keyward_api::routes::grants::{ISSUE_GRANT, ISSUE_GRANTS};
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
 use keyward_sdk::{DpopSigner, Refusal};
@@ -68,13 +68,18 @@ fn uses(text: &str) -> Result<Uses, String> {
 
 impl Create {
     /// The parameters shared by all grants of the request.
-    fn common_params(&self) -> GrantRequest {
+    fn common_params(&self) -> GrantBatchRequest {
         let max_uses = match self.uses {
             Some(Uses::Unlimited) => Nullable::Present(None),
             Some(Uses::AtMost(number)) => Nullable::Present(Some(number)),
             None => Nullable::Absent,
         };
-        GrantRequest { purpose: self.purpose.purpose.clone(), ttl_seconds: self.ttl, max_uses, ..Default::default() }
+        GrantBatchRequest {
+            purpose: self.purpose.purpose.clone(),
+            ttl_seconds: self.ttl,
+            max_uses,
+            ..Default::default()
+        }
     }
 }
 
@@ -106,27 +111,20 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
         |(uri, name): (&SecretUri, &String)| named_action.unwrap_or(secret::default_action(&uri.base(), name));
     let actions: Vec<&str> = uris.iter().zip(&arguments.names).map(action_of).collect();
     let action = actions.first().copied().unwrap_or_default();
-    let path = if let [uri] = uris.as_slice() {
-        body.uri = Some(uri.to_string());
-        body.action = Some(action.into());
-        body.destination = arguments.destination.requested();
-        "grants"
-    } else {
-        let item = |(uri, action): (&SecretUri, &str)| GrantItem {
-            uri: uri.to_string(),
-            action: Some(action.into()),
-            destination: arguments.destination.requested(),
-            required: true,
-        };
-        body.items = uris.iter().zip(actions).map(item).collect();
-        "grants/batch"
+    let item = |(uri, action): (&SecretUri, &str)| GrantItem {
+        uri: uri.to_string(),
+        action: Some(action.into()),
+        destination: arguments.destination.requested(),
+        required: true,
     };
+    body.items = uris.iter().zip(actions).map(item).collect();
 
-    let response = client.post(path, &body).map_err(|error| refused(error.into(), &uris, action))?;
-    let grants = match response.body.get("grants") {
-        Some(_) => response.parse::<IssuedGrants>()?.grants,
-        None => vec![response.parse()?],
+    let issued = if let [item] = body.items.as_slice() {
+        client.call_for_reply(&ISSUE_GRANT.with(&body.for_item(item))).map(|it| (vec![it.message], it.response))
+    } else {
+        client.call_for_reply(&ISSUE_GRANTS.with(&body)).map(|it| (it.message.grants, it.response))
     };
+    let (grants, response) = issued.map_err(|error| refused(error.into(), &uris, action))?;
 
     let keep = |grant| keep(grant, &issuer(&client), arguments.ttl, requested_at, sender.as_deref());
     let stored_grants = grants.iter().filter_map(keep).collect();

@@ -2,26 +2,26 @@
 
 use clap::Args;
 use keyward_api::error::Code;
-use keyward_api::grants::{Grant, GrantPage, GrantSelector, RevokeGrantsRequest, Revoked};
-use keyward_api::parse;
+use keyward_api::grants::{Grant, GrantQuery, GrantSelector, RevocationQuery, RevokeGrantsRequest, Revoked};
+use keyward_api::routes::grants::{GET_GRANT, LIST_GRANTS, RENEW_GRANT, REVOKE_GRANT, REVOKE_GRANTS};
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
-use keyward_sdk::Client;
-use serde_json::{Value, json};
+use keyward_sdk::{Client, Reply};
+use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::grants::handles::{self, Handles};
 use crate::shared::grants::store::{GrantStore, StoredGrant, issuer, newest};
 use crate::shared::grants::{display, now};
-use crate::shared::responses::{all_pages, read_or_default};
+use crate::shared::responses::{all_pages, find_reply};
 use crate::shared::secret;
 use crate::terminal::output;
 
 /// The prefix of grant IDs.
 const ID: &str = "gr_";
 /// The page size for listing.
-const PAGE: &str = "1000";
+const PAGE: usize = 1000;
 
 /// Arguments of `grant list`.
 #[derive(Args)]
@@ -91,17 +91,17 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     let mut headers = vec!["Grant", "Secret", "Purpose", "Uses", "Ends", "State"];
     headers.extend(arguments.all.then_some("Subject"));
 
-    let row = |Grant { summary, subject, state, uses, .. }| {
+    let row = |Grant { summary, subject, state, uses, .. }: &Grant| {
         let name = secret::format_server_uri(&summary.uri);
         let purpose = printable(summary.purpose.as_deref().unwrap_or("-"));
         let uses = uses.zip(summary.max_uses);
         let uses = uses.map_or_else(|| display::UNLIMITED.to_owned(), |(uses, max)| format!("{uses} of {max}"));
         let expires = display::moment(&summary.expires_at);
-        let mut row = vec![printable(&summary.grant_id), name, purpose, uses, expires, printable(&state)];
-        row.extend(arguments.all.then(|| printable(&subject)));
+        let mut row = vec![printable(&summary.grant_id), name, purpose, uses, expires, printable(state)];
+        row.extend(arguments.all.then(|| printable(subject)));
         row
     };
-    let rows = grants.iter().map(|grant| parse(grant).map(row)).collect::<Result<Vec<_>, _>>()?;
+    let rows: Vec<_> = grants.iter().map(row).collect();
     if rows.is_empty() {
         session.output.hint("there are no grants; get one: `keyward grant create NAME`");
     }
@@ -113,9 +113,11 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 }
 
 /// All grants below a prefix, page by page.
-fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>, CliError> {
-    all_pages(&[("limit", Some(PAGE)), ("prefix", prefix), ("all", all.then_some("true"))], |query| {
-        let page: GrantPage = read_or_default(client, "grants", query)?;
+fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Grant>, CliError> {
+    all_pages(|after| {
+        let query =
+            GrantQuery { after, limit: Some(PAGE), prefix: prefix.map(str::to_owned), all: all.then_some(true) };
+        let page = client.call(&LIST_GRANTS.with(&query))?;
         Ok((page.grants, page.next))
     })
 }
@@ -124,9 +126,8 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
 pub(super) fn show(session: &mut Session, grant_ref: &GrantRef) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let id = grant_ref.id(session, &client)?;
-    let response = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
-    let Some(response) = response else { return Err(absent(&id)) };
-    let grant: Grant = response.parse()?;
+    let Reply { message: grant, response } =
+        find_reply(&client, &GET_GRANT.at([&id], &()))?.ok_or_else(|| absent(&id))?;
     let mut details = handles::facts(&grant.summary);
     if grant.summary.max_uses.is_some() {
         details.extend(grant.summary.uses_remaining.map(|left| ("left", left.to_string())));
@@ -147,8 +148,8 @@ pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), C
     let requested_at = now();
     let client = client.with_dpop(sender.clone());
 
-    let response =
-        client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match CliError::from(error) {
+    let Reply { message: grant, response } =
+        client.call_for_reply(&RENEW_GRANT.at([&id], &())).map_err(|error| match CliError::from(error) {
             CliError::Refused(refusal) if refusal.is(Code::GRANT_NOT_RENEWABLE) => {
                 let again = old.as_ref().and_then(|stored| Some(display::again(stored, &secret::read(&stored.uri)?)));
                 let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
@@ -156,7 +157,6 @@ pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), C
             }
             other => unknown(other, &id),
         })?;
-    let grant = response.parse()?;
     let stored = handles::keep(&grant, &issuer(&client), None, requested_at, sender.as_deref());
     handles.keep(session, stored.into_iter().collect())?;
     handles::show(session, &handles, response.body, &[grant])
@@ -183,10 +183,9 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
             ids.dedup();
         }
 
-        let query: &[(&str, &str)] = if cascade { &[("cascade", "true")] } else { &[] };
+        let query = RevocationQuery { cascade: cascade.then_some(true) };
         for id in &ids {
-            let path = format!("grants/{id}");
-            client.delete(&path, query).map_err(|error| unknown(error.into(), id))?;
+            client.call(&REVOKE_GRANT.at([id], &query)).map_err(|error| unknown(error.into(), id))?;
         }
 
         forget(session, |stored| ids.contains(&stored.grant_id));
@@ -199,12 +198,11 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     }
 
     let body = RevokeGrantsRequest { selector, reason: arguments.reason.clone(), cascade: arguments.cascade };
-    let response = client.post("grants/revoke", &body)?;
+    let Revoked { revoked, leases } = client.call(&REVOKE_GRANTS.with(&body))?;
     if arguments.all {
         forget(session, |stored| stored.address == issuer(&client));
     }
 
-    let Revoked { revoked, leases } = response.parse()?;
     print_revoked_count(session, revoked)?;
     match leases.unwrap_or(0) {
         0 => Ok(()),
@@ -254,7 +252,7 @@ impl GrantRef {
 /// The IDs of the caller's grants for a secret that are neither revoked nor expired.
 fn own_grant_ids(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
     let text = uri.to_string();
-    let grants: Vec<Grant> = parse(&fetch(client, Some(&text), false)?.into())?;
+    let grants = fetch(client, Some(&text), false)?;
     Ok(grants.into_iter().filter(|grant| grant.summary.uri == text).filter_map(active).collect())
 }
 

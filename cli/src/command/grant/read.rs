@@ -2,18 +2,20 @@
 
 use clap::Args;
 use keyward_api::error::Code;
-use keyward_api::grants::GrantedRead;
+use keyward_api::grants::GrantUse;
+use keyward_api::leases::IssueRequest;
+use keyward_api::reads::ReadRequest;
+use keyward_api::routes::leases::ISSUE_LEASE;
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_model::text::quoted;
 use keyward_model::{Secret, SecretUri, Timestamp};
-use keyward_sdk::{Fault, Refusal};
-use serde_json::json;
+use keyward_sdk::{Client, Fault, Refusal, Reply, Response};
 
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
-use crate::shared::body::given;
 use crate::shared::grants::destination::USE;
 use crate::shared::grants::store::{GrantStore, StoredGrant, issuer, newest};
-use crate::shared::grants::value::show;
+use crate::shared::grants::value::{lease_line, show, version_line};
 use crate::shared::grants::{Purpose, display, now};
 use crate::shared::secret;
 use crate::terminal::input;
@@ -42,6 +44,14 @@ struct Permit {
     stored_grant: Option<StoredGrant>,
 }
 
+/// The result of one use.
+struct Used {
+    response: Response,
+    /// The line that names the version or the lease.
+    origin: Option<String>,
+    grant: GrantUse,
+}
+
 /// Reads the secret, shows it, and says how many uses are left.
 pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliError> {
     let client = session.client()?;
@@ -57,36 +67,56 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     }
 
     let permit = permit(session, arguments, &uri, &issuer(&client))?;
-    let body = given(json!({"uri": uri.to_string(), "purpose": arguments.purpose.purpose}));
 
     let sender = permit.stored_grant.as_ref().map_or(Ok(None), StoredGrant::sender)?;
     let action = permit.stored_grant.as_ref().map(|stored_grant| stored_grant.action.as_str());
     let action = action.unwrap_or(secret::default_action(&uri.base(), &arguments.name));
-    let path = if action == secret::ISSUE_LEASE { "leases" } else { "secrets/read" };
-    let response = client.with_dpop(sender).with_grant(&permit.handle)?.post(path, &body);
-    let response = response.map_err(CliError::from).and_then(|response| match response.parse::<GrantedRead>()? {
-        read if read.data.is_some() => Ok((read, response.body)),
-        _ => Err(CliError::Unexpected("it has no value".into())),
-    });
+    let client = client.with_dpop(sender).with_grant(&permit.handle)?;
+    let take = if action == secret::ISSUE_LEASE { take_lease } else { take_value };
 
-    let (read, body) = match response {
-        Ok(response) => response,
+    let Used { response, origin, grant } = match take(&client, &uri, arguments.purpose.purpose.as_deref()) {
+        Ok(used) => used,
         Err(error) => {
             remember(session, &permit, State::of(&error));
             return Err(explain(error, &uri, permit.stored_grant.as_ref()));
         }
     };
-    let grant = &read.grant;
     let left = grant.uses_remaining;
     remember(session, &permit, State::Left(left));
 
     // The use is spent even if the value cannot be printed, so the remaining ones are shown in either case.
-    let print_result = show(session, &read, &body, &uri);
+    let print_result = show(session, &response.body, &uri, origin.as_deref());
     let ends = permit.stored_grant.as_ref().map(|stored_grant| stored_grant.ends);
     let ends = ends.or_else(|| Timestamp::parse_rfc3339(&grant.expires_at)).unwrap_or_default();
     let seconds = u64::try_from(ends.0.saturating_sub(now().0)).unwrap_or_default() / 1_000_000_000;
     session.output.hint(&display::remaining(left, grant.max_uses, seconds));
     print_result
+}
+
+fn take_value(client: &Client, uri: &SecretUri, purpose: Option<&str>) -> Result<Used, CliError> {
+    let Reply { message, response } =
+        client.call_for_reply(&READ_SECRET.with(&ReadRequest::of(uri.to_string(), purpose)))?;
+    if message.data.is_none() {
+        return Err(CliError::Unexpected("it has no value".into()));
+    }
+
+    let origin = version_line(&message, uri);
+    Ok(Used { response, origin, grant: message.grant.ok_or_else(|| CliError::missing_field("grant"))? })
+}
+
+fn take_lease(client: &Client, uri: &SecretUri, purpose: Option<&str>) -> Result<Used, CliError> {
+    let request = IssueRequest { uri: uri.to_string(), purpose: purpose.map(str::to_owned), ttl_seconds: None };
+    let Reply { message, response } = client.call_for_reply(&ISSUE_LEASE.with(&request))?;
+
+    let origin = Some(lease_line(&message.lease, uri));
+    let used = message.lease.grant.ok_or_else(|| CliError::missing_field("grant"))?;
+    let grant = GrantUse {
+        grant_id: used.grant_id,
+        max_uses: used.max_uses.get().copied(),
+        uses_remaining: used.uses_remaining.get().copied(),
+        expires_at: used.expires_at.unwrap_or_default(),
+    };
+    Ok(Used { response, origin, grant })
 }
 
 /// The URI of the secret with the scheme of its stored grants, since a plain name does not identify the store. The

@@ -1,6 +1,7 @@
 //! Prints a value that was read with a grant.
 
-use keyward_api::grants::GrantedRead;
+use keyward_api::leases::Lease;
+use keyward_api::reads::SecretValue;
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
 use serde_json::{Value, json};
@@ -10,15 +11,26 @@ use crate::session::Session;
 use crate::shared::secret;
 use crate::terminal::output::{Format, duration};
 
-/// Prints a value that was read by its URI.
+/// The line that names the version of a value; `None` if its store keeps no versions.
+pub(crate) fn version_line(value: &SecretValue, uri: &SecretUri) -> Option<String> {
+    let created = value.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
+    Some(format!("version {} of {}{created}", value.version?, secret::name(uri)))
+}
+
+/// The line that names the lease of an account.
+pub(crate) fn lease_line(lease: &Lease, uri: &SecretUri) -> String {
+    format!("lease {} of {}, for {}", printable(&lease.lease_id), secret::name(uri), duration(lease.ttl_seconds))
+}
+
+/// Prints a value that was read by its URI, as the server sent it. A table ends with the line `origin`.
 ///
 /// # Errors
 /// The selected field does not exist, or the output cannot be written.
 pub(crate) fn show(
     session: &mut Session,
-    read: &GrantedRead,
     response: &Value,
     uri: &SecretUri,
+    origin: Option<&str>,
 ) -> Result<(), CliError> {
     let data = &response["data"];
     if let Some(field) = session.output.field().map(str::to_owned) {
@@ -35,14 +47,5 @@ pub(crate) fn show(
     }
 
     session.output.document(data)?;
-    if let Some(id) = &read.lease_id {
-        let ttl = duration(read.ttl_seconds);
-        return session.output.print_status(&format!("\nlease {} of {}, for {ttl}", printable(id), secret::name(uri)));
-    }
-    if read.version.is_null() {
-        return Ok(());
-    }
-
-    let created = read.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
-    session.output.print_status(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
+    origin.map_or(Ok(()), |origin| session.output.print_status(&format!("\n{origin}")))
 }

@@ -185,7 +185,11 @@ fn a_grant_whose_response_was_lost_is_requested_with_a_new_key() {
     repeated.refuse(409, "ALREADY_DONE");
     let new = server.expect("grants");
     assert!(key(&new) != old_key && new.header("dpop").is_some() && new.body.get("max_uses").is_none());
-    new.respond(&json!({ "grant_id": "gr_1", "handle": "kgr1_hunter" }));
+    new.respond(&json!({
+        "grant_id": "gr_1", "handle": "kgr1_hunter", "uri": "keyward+kv2://secret/a", "action": "read", "aud": "keyward",
+        "issued_at": "2026-12-22T14:05:31Z", "expires_at": "2026-12-22T14:10:31Z", "ttl_seconds": 300,
+        "decision_id": "ev_1", "obligations": [],
+    }));
     assert!(!format!("{:?}", caller.join().unwrap().unwrap()).contains("hunter"));
 }
 

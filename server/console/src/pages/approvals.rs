@@ -6,7 +6,12 @@ pub(super) mod wording;
 use std::collections::BTreeSet;
 
 use askama::Template;
-use keyward_api::approvals::{Answer, PATH, Request, RequestPage};
+use keyward_api::approvals::{Answer, InboxQuery, Request};
+use keyward_api::policy_steps::ActivationRequest;
+use keyward_api::routes::approvals::{
+    APPROVE_REQUEST, GET_INBOX_REQUEST, LIST_INBOX, REJECT_REQUEST, WITHDRAW_REQUEST,
+};
+use keyward_api::routes::policies::ACTIVATE_DRAFT;
 use keyward_model::Timestamp;
 use serde_json::json;
 
@@ -73,8 +78,9 @@ impl RequestDetailPage<'_> {
 async fn inbox(context: &Context) -> Outcome {
     let is_all = context.has("all");
     let kind = context.param("kind");
-    let call = Call::get(PATH).query("all", is_all).query("kind", kind).query("limit", ROWS_MAX);
-    let page: RequestPage = context.data(call.query("after", context.param("after"))).await?;
+    let after = context.given("after");
+    let query = InboxQuery { all: Some(is_all), kind: Some(kind.into()), after, limit: Some(ROWS_MAX) };
+    let page = context.call(LIST_INBOX.with(&query)).await?;
     let (yours, others): (Vec<_>, Vec<_>) = page.requests.into_iter().partition(|request| request.may_approve);
     let (open, ended): (Vec<_>, Vec<_>) = others.into_iter().partition(|request| request.open);
     let mut groups = vec![("Waiting for you", yours), ("Open, for others to act on", open), ("Ended", ended)];
@@ -94,7 +100,7 @@ async fn show(context: &Context) -> Outcome {
         return Reply::redirect(Link::to("approvals"));
     }
 
-    let request: Request = context.data(Call::get(PATH).segment(id)).await?;
+    let request = context.call(GET_INBOX_REQUEST.at([id], &())).await?;
     let is_waiting = request.open && request.approvals.len() < request.approvals_needed as usize;
 
     // An emergency access that is approved is closed instead.
@@ -128,8 +134,13 @@ pub(super) async fn own_entity(context: &Context) -> Option<String> {
 /// The person's recent requests that were rejected, and that she has not made again; newest first. An empty `kind`
 /// means all kinds.
 pub(super) async fn own_rejected(context: &Context, kind: &str) -> Vec<Request> {
-    let call = Call::get(PATH).query("all", true).query("kind", kind).query("limit", RECENT_REQUESTS_MAX);
-    let mut requests = context.data::<RequestPage>(call).await.unwrap_or_default().requests;
+    let call = LIST_INBOX.with(&InboxQuery {
+        all: Some(true),
+        kind: Some(kind.into()),
+        after: None,
+        limit: Some(RECENT_REQUESTS_MAX),
+    });
+    let mut requests = context.call(call).await.unwrap_or_default().requests;
     if requests.iter().all(|request| request.state != "rejected") {
         return Vec::new();
     }
@@ -148,19 +159,18 @@ pub(super) async fn own_rejected(context: &Context, kind: &str) -> Vec<Request> 
 async fn answer(context: &Context) -> Outcome {
     let verb = context.param("answer");
     let reason = context.typed("reason").to_owned();
-    let answer = match verb {
-        "approve" => Answer { sha256: context.param("sha256").to_owned(), reason },
+    let (route, answer) = match verb {
+        "approve" => (APPROVE_REQUEST, Answer { sha256: context.param("sha256").to_owned(), reason }),
         "reject" if reason.is_empty() => return Err(Failure::invalid("Say in the comment why you reject it.")),
-        "reject" => Answer { reason, ..Answer::default() },
-        "withdraw" => Answer::default(),
+        "reject" => (REJECT_REQUEST, Answer { reason, ..Answer::default() }),
+        "withdraw" => (WITHDRAW_REQUEST, Answer::default()),
         _ => return Err(Failure::invalid("Approve, reject or withdraw the request.")),
     };
     if verb == "approve" && !context.typed("code").is_empty() {
         context.send(Call::post("sys/mfa/verify").body(json!({ "code": context.typed("code") }))).await?;
     }
 
-    let call = Call::post(PATH).segment(context.param("id")).path(verb).body(json!(answer));
-    let request: Request = context.data(call).await?;
+    let request = context.call(route.at([context.param("id")], &answer)).await?;
     let notice = match verb {
         "approve" => wording::after_approval(&request),
         _ if request.kind == "borrow" && request.approvals.len() >= request.approvals_needed as usize => {
@@ -178,6 +188,6 @@ async fn answer(context: &Context) -> Outcome {
 
 async fn activate(context: &Context) -> Outcome {
     let id = context.param("id");
-    context.send(Call::post("policies/drafts").segment(id).path("activate").body(json!({}))).await?;
+    context.call(ACTIVATE_DRAFT.at([id], &ActivationRequest::default())).await?;
     Ok(Reply::done(Link::to("approval").with("id", id), "The rules are in force."))
 }

@@ -9,7 +9,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use http::Method;
+use keyward_api::approvals::Answer;
+use keyward_api::break_glass::Comment;
+use keyward_api::grants::RevocationQuery;
 use keyward_api::incidents::ItemState;
+use keyward_api::route::EncodedRequest;
+use keyward_api::routes::approvals::REJECT_REQUEST;
+use keyward_api::routes::break_glass::CLOSE_EMERGENCY_ACCESS;
+use keyward_api::routes::grants::REVOKE_GRANT;
 use keyward_auth::approle::issued;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
@@ -272,6 +279,11 @@ impl Holding {
 }
 
 impl End {
+    /// A request to one of Keyward's own routes, without a query.
+    pub(crate) fn call(request: &EncodedRequest) -> Self {
+        Self::Request(request.route.method.http(), request.path(), request.body.clone().unwrap_or_default())
+    }
+
     pub(crate) fn post(path: impl Into<String>, body: Value) -> Self {
         Self::Request(Method::POST, path.into(), body)
     }
@@ -393,7 +405,7 @@ impl Scan<'_> {
                     || self.covers(&[holder, origins::of_key(&grant.made_with)], grant.issued)
                     || known.contains(name.as_str())
                 {
-                    let end = End::Request(Method::DELETE, format!("grants/{name}"), Value::Null);
+                    let end = End::call(&REVOKE_GRANT.at([&name], &RevocationQuery::default()).request);
                     self.found.holdings.push(Holding { is_shared, ..Holding::new("grant", &name, end) });
                 }
             }
@@ -523,12 +535,14 @@ impl Scan<'_> {
             open.dedup_by(|one, other| one.id == other.id);
 
             for request in open {
-                let (noun, path) = if request.is_window {
-                    ("break-glass window", format!("break-glass/{}/close", request.id))
+                let reason = format!("incident {}", self.record.summary.id);
+                let (noun, end) = if request.is_window {
+                    let comment = Comment { comment: Some(reason), reason: None };
+                    ("break-glass window", End::call(&CLOSE_EMERGENCY_ACCESS.at([&request.id], &comment).request))
                 } else {
-                    ("pending approval", format!("sys/approvals/{}/reject", request.id))
+                    let answer = Answer { reason, ..Answer::default() };
+                    ("pending approval", End::call(&REJECT_REQUEST.at([&request.id], &answer).request))
                 };
-                let end = End::post(path, json!({ "reason": format!("incident {}", self.record.summary.id) }));
                 self.found.holdings.push(Holding::new(noun, &request.id, end));
             }
         }

@@ -20,7 +20,6 @@ use keyward_model::Id;
 use keyward_model::secret_uri::covers;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 pub use self::renewal::has_outdated_access;
 pub(crate) use self::renewal::renew;
@@ -101,9 +100,9 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         matches!(earlier.as_slice(), [only] if only.until == entry.until && only.purposes == entry.purposes);
     let mut pending = None;
     if !outdated.is_empty() || !has_same_terms {
-        let mut changes = vec![json!({ "name": entry.document, "language": "json", "text": rule.text()? })];
-        changes.extend(outdated.iter().map(|other| json!({ "name": other.document, "remove": true })));
-        pending = draft::apply(&mut steps, &changes.into(), &reason("allow", &entry, wanted.reason.as_deref())).await?;
+        let mut changes = vec![draft::write(&entry.document, rule.text()?)];
+        changes.extend(outdated.iter().map(|other| draft::remove(&other.document)));
+        pending = draft::apply(&mut steps, &changes, &reason("allow", &entry, wanted.reason.as_deref())).await?;
     }
 
     // An entry that waits for an approval has no effect to check yet.
@@ -158,7 +157,7 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
     context
         .name_object(REMOVE_ACCESS.declaration.path, &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
-    let changes = found.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
+    let changes: Vec<_> = found.iter().map(|entry| draft::remove(&entry.document)).collect();
     let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, wanted.reason.as_deref())).await?;
     if pending.is_none()
         && let Ok(target) = Target::of(context.worker, &entry.path, entry.level)
@@ -175,7 +174,7 @@ pub(crate) async fn remove_all(steps: &mut Steps<'_>, entity: Id) -> Result<(), 
     let entries = entries_of(steps.context.worker, &format!("id:{entity}")).await?.entries;
     let Some(first) = entries.first() else { return Ok(()) };
 
-    let changes = entries.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
+    let changes: Vec<_> = entries.iter().map(|entry| draft::remove(&entry.document)).collect();
     draft::apply(steps, &changes, &format!("remove {}", first.who)).await.map(drop)
 }
 

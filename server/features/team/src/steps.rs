@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
+use keyward_api::route::Call;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
@@ -12,6 +13,7 @@ use keyward_core::runtime::queue::RowLock;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::secret_uri::escaped;
 use keyward_policy::{AclRequest, Operation};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// How often [`Steps::update`] tries a write that other writes overtake.
@@ -63,6 +65,14 @@ impl<'a> Steps<'a> {
         let request = AclRequest { operation: Operation::Update, path, parameters: None, wrap_ttl: None };
         let is_denied = self.context.rights()?.decide(&request).denied;
         if is_denied { Err(denied(path)) } else { Ok(()) }
+    }
+
+    /// Calls one of Keyward's own routes that takes no query.
+    pub(crate) async fn call<Out: DeserializeOwned>(&self, call: Call<Out>) -> Result<Out, Refusal> {
+        let request = &call.request;
+        let body = request.body.as_ref().unwrap_or(&Value::Null);
+        let response = self.send(request.route.method.http(), &request.path(), "", body).await?;
+        call.read(&response).map_err(Refusal::internal)
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Refusal> {

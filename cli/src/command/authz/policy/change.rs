@@ -3,13 +3,15 @@
 
 use clap::Args;
 use keyward_api::error::Code;
-use keyward_api::policies::{Draft, PolicyChange, Validation};
+use keyward_api::policies::{PolicyChange, PolicyChangeRequest, Validation};
 use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest, PolicyRollbackRequest};
+use keyward_api::routes::policies::{
+    ACTIVATE_DRAFT, CREATE_DRAFT, GET_POLICY_DOCUMENT, ROLL_BACK_POLICIES, WITHDRAW_DRAFT,
+};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Response};
-use serde_json::json;
+use keyward_sdk::Client;
 
-use super::validation::{Content, TestFile, document, is_acceptable, name_of, report_validation};
+use super::validation::{TestFile, document, is_acceptable, name_of, report_validation, validate};
 use super::{draft, undone};
 use crate::command::Session;
 use crate::error::CliError;
@@ -108,17 +110,19 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
         _ => return Err(CliError::Usage("give a file, or a name and a file".into())),
     };
 
-    let content =
-        Content { changes: json!([document(&name, file)?]), tests: arguments.tests.read()?.unwrap_or_default() };
+    let content = PolicyChangeRequest {
+        changes: vec![document(&name, file)?],
+        tests: arguments.tests.read()?.unwrap_or_default(),
+    };
     let client = session.client()?.plain();
-    let validated = content.validate(&client)?;
+    let validated = validate(&client, &content)?;
     if !session.output.is_for_person() {
-        session.output.document(&validated.body)?;
-        return if is_acceptable(&validated.parse()?) { Ok(()) } else { Err(CliError::Quiet(1)) };
+        session.output.document(&validated.response.body)?;
+        return if is_acceptable(&validated.message) { Ok(()) } else { Err(CliError::Quiet(1)) };
     }
 
     report_validation(session, &validated, &[(&name, file)])?;
-    session.output.print_status(&match validated.parse::<Validation>()?.approvals_needed {
+    session.output.print_status(&match validated.message.approvals_needed {
         0 => "it can be written; nothing was changed".to_owned(),
         needed => format!("it can be submitted, and needs {}; nothing was changed", draft::approvals(needed)),
     })
@@ -132,13 +136,15 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
         None if file == "-" => return Err(CliError::Usage("give the document's name before `-`".into())),
         None => name_of(file),
     };
-    let content =
-        Content { changes: json!([document(name, file)?]), tests: arguments.tests.read()?.unwrap_or_default() };
+    let content = PolicyChangeRequest {
+        changes: vec![document(name, file)?],
+        tests: arguments.tests.read()?.unwrap_or_default(),
+    };
     let client = session.client()?.plain();
-    let validated = content.validate(&client)?;
+    let validated = validate(&client, &content)?;
     report_validation(session, &validated, &[(name, file)])?;
 
-    let validation: Validation = validated.parse()?;
+    let validation = &validated.message;
     // A script that repeats its write must not ask for an approval of no change.
     if !arguments.draft && validation.approvals_needed > 0 && is_in_force(&client, name, &content) {
         session.output.hint("the active document has this text already");
@@ -146,44 +152,42 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     }
 
     if arguments.draft {
-        let id = propose(&client, &content, &validated)?;
+        let id = propose(&client, &content, validation)?;
         let next = if validation.approvals_needed == 0 { "activate" } else { "submit" };
         session.output.hint(&format!("{next} it: `keyward authz policy {next} {id}`"));
         return session.output.print_status(&format!("saved as draft {id}; nothing was changed"));
     }
 
-    apply(session, &client, &arguments.consent, arguments.reason.as_deref(), &content, &validated)
+    apply(session, &client, &arguments.consent, arguments.reason.as_deref(), &content, &validated.message)
 }
 
 /// Whether the active document has the text of `content`. In doubt it has not, and the change is submitted.
-fn is_in_force(client: &Client, name: &str, content: &Content) -> bool {
-    let active = client.get(&format!("policies/documents/{name}"), &[]).ok().flatten();
-    active.is_some_and(|active| active.body["text"] == content.changes[0]["text"])
+fn is_in_force(client: &Client, name: &str, content: &PolicyChangeRequest) -> bool {
+    let Ok(active) = client.call(&GET_POLICY_DOCUMENT.at([name], &())) else { return false };
+    content.changes.iter().all(|change| change.text.as_ref() == Some(&active.source.text))
 }
 
 /// `authz policy delete`.
 pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let removal = PolicyChange { name: arguments.name.clone(), remove: Some(true), ..PolicyChange::default() };
-    let content = Content { changes: json!([removal]), tests: Vec::new() };
+    let content = PolicyChangeRequest { changes: vec![removal], tests: Vec::new() };
     let client = session.client()?.plain();
-    let validated = content.validate(&client)?;
+    let validated = validate(&client, &content)?;
     report_validation(session, &validated, &[])?;
-    apply(session, &client, &arguments.consent, arguments.reason.as_deref(), &content, &validated)
+    apply(session, &client, &arguments.consent, arguments.reason.as_deref(), &content, &validated.message)
 }
 
 /// `authz policy activate`.
 pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let found: Draft = draft::open(&client, &arguments.id)?.parse()?;
-    let mut validated = Content { changes: found.changes, tests: Vec::new() }.validate(&client)?;
+    let found = draft::open(&client, &arguments.id)?;
+    let mut validated = validate(&client, &PolicyChangeRequest { changes: found.changes, tests: Vec::new() })?;
     // Lints bar only the submission, and the server runs the tests if they are due.
-    if let Some(body) = validated.body.as_object_mut() {
-        body.remove("lints");
-    }
+    validated.message.lints.clear();
     report_validation(session, &validated, &[])?;
-    let force = consent(&arguments.consent, &validated)?;
-    let response = start(&client, &arguments.id, force, &draft::outdated_hint(&arguments.id))?;
-    print_active_version(session, &response)
+    let force = consent(&arguments.consent, &validated.message)?;
+    let activated = start(&client, &arguments.id, force, &draft::outdated_hint(&arguments.id))?;
+    print_active_version(session, &activated)
 }
 
 /// `authz policy rollback`.
@@ -199,8 +203,8 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
 
     let client = session.client()?.plain();
     let body = PolicyRollbackRequest { to: arguments.version.clone(), reason: arguments.reason.clone(), force };
-    let response = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    let ActivatedVersion { version } = response.parse()?;
+    let ActivatedVersion { version } =
+        client.call(&ROLL_BACK_POLICIES.with(&body)).map_err(|error| explain(error.into(), AGAIN))?;
     print_version(session, &version)
 }
 
@@ -226,23 +230,23 @@ fn apply(
     client: &Client,
     given: &Consent,
     reason: Option<&str>,
-    content: &Content,
-    validated: &Response,
+    content: &PolicyChangeRequest,
+    validation: &Validation,
 ) -> Result<(), CliError> {
-    if validated.parse::<Validation>()?.approvals_needed == 0 {
-        let force = consent(given, validated)?;
-        let id = propose(client, content, validated)?;
-        let response = start(client, &id, force, AGAIN).inspect_err(|_| {
+    if validation.approvals_needed == 0 {
+        let force = consent(given, validation)?;
+        let id = propose(client, content, validation)?;
+        let activated = start(client, &id, force, AGAIN).inspect_err(|_| {
             // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
-            client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
+            client.call(&WITHDRAW_DRAFT.at([&id], &())).ok();
         })?;
-        return print_active_version(session, &response);
+        return print_active_version(session, &activated);
     }
 
-    let earlier = draft::find_own(client, content, &validated.parse()?)?;
-    let id = match earlier.as_ref().filter(|found| !found.id.is_empty()).map(|found| (found, &found.id)) {
+    let earlier = draft::find_own(client, content, validation)?;
+    let id = match earlier.as_ref().map(|found| (found, &found.id)) {
         Some((found, id)) if found.state == "approved" => {
-            let force = consent(given, validated)?;
+            let force = consent(given, validation)?;
             return print_active_version(session, &start(client, id, force, AGAIN)?);
         }
         Some((found, id)) if found.state == "in_review" => return Err(draft::not_in_force(id, found)),
@@ -250,31 +254,29 @@ fn apply(
     };
     confirm("it needs an approval, and will be submitted", Flag::Yes(given.yes || given.force))?;
 
-    let id = id.map_or_else(|| propose(client, content, validated), Ok)?;
+    let id = id.map_or_else(|| propose(client, content, validation), Ok)?;
     let submitted = draft::send_for_review(client, &id, reason)?;
-    Err(draft::not_in_force(&id, &submitted.parse()?))
+    Err(draft::not_in_force(&id, &submitted.message))
 }
 
 /// Obtains consent to the change. Returns whether that includes a loss of the caller's own permissions.
-fn consent(given: &Consent, validated: &Response) -> Result<bool, CliError> {
-    if validated.parse::<Validation>()?.loses_own {
+fn consent(given: &Consent, validation: &Validation) -> Result<bool, CliError> {
+    if validation.loses_own {
         return confirm("your own token would lose permissions", Flag::Force(given.force)).map(|()| true);
     }
     confirm("it will be activated", Flag::Yes(given.yes || given.force)).map(|()| given.force)
 }
 
 /// Creates a draft of the validated changes, based on the version they were validated against.
-fn propose(client: &Client, content: &Content, validated: &Response) -> Result<String, CliError> {
-    let body = content.body(Some(validated.parse::<Validation>()?.base_version));
-    let response = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    Some(response.parse::<Draft>()?.id)
-        .filter(|id| !id.is_empty())
-        .ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
+fn propose(client: &Client, content: &PolicyChangeRequest, validation: &Validation) -> Result<String, CliError> {
+    let call = CREATE_DRAFT.with(&content.to_draft(Some(validation.base_version.clone())));
+    Ok(client.call(&call).map_err(|error| explain(error.into(), AGAIN))?.draft.id)
 }
 
-fn start(client: &Client, id: &str, force: bool, conflict_hint: &str) -> Result<Response, CliError> {
-    let path = format!("policies/drafts/{id}/activate");
-    client.post(&path, &ActivationRequest { force }).map_err(|error| explain(error.into(), conflict_hint))
+fn start(client: &Client, id: &str, force: bool, conflict_hint: &str) -> Result<ActivatedVersion, CliError> {
+    client
+        .call(&ACTIVATE_DRAFT.at([id], &ActivationRequest { force }))
+        .map_err(|error| explain(error.into(), conflict_hint))
 }
 
 pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
@@ -295,9 +297,9 @@ pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
     }
 }
 
-fn print_active_version(session: &mut Session, response: &Response) -> Result<(), CliError> {
+fn print_active_version(session: &mut Session, activated: &ActivatedVersion) -> Result<(), CliError> {
     session.output.hint("undo it: `keyward authz policy rollback`");
-    print_version(session, &response.parse::<ActivatedVersion>()?.version)
+    print_version(session, &activated.version)
 }
 
 fn print_version(session: &mut Session, version: &str) -> Result<(), CliError> {

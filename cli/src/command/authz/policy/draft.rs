@@ -1,19 +1,21 @@
 //! `authz policy show`, `edit`, `submit`, `shadow` and `withdraw`. Approvers use `keyward approvals`.
 
 use clap::Args;
-use keyward_api::directory::{short_name, with_short_names};
-use keyward_api::parse;
-use keyward_api::policies::{Draft, Drafts, Validation};
+use keyward_api::directory::short_name;
+use keyward_api::policies::{Draft, PolicyChange, PolicyChangeRequest, Validation};
 use keyward_api::policy_steps::SubmissionRequest;
+use keyward_api::routes::policies::{
+    EDIT_DRAFT, END_SHADOW, GET_DRAFT, LIST_DRAFTS, START_SHADOW, SUBMIT_DRAFT, WITHDRAW_DRAFT,
+};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Response};
-use serde_json::{Value, json};
+use keyward_sdk::{Client, Reply};
+use serde_json::json;
 
 use super::change::explain;
-use super::validation::{Content, TestFile, document, name_of, report_validation};
+use super::validation::{TestFile, document, name_of, report_validation, validate};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::responses::find;
+use crate::shared::responses::find_reply;
 
 /// Arguments of `authz policy edit`.
 #[derive(Args)]
@@ -56,31 +58,38 @@ pub(crate) struct Shadow {
 
 /// `authz policy show`.
 pub(super) fn show(session: &mut Session, id: &str) -> Result<(), CliError> {
-    let body = get(&session.client()?.plain(), id)?.body;
-    let draft: Draft = parse(&body)?;
-    let line = |value: &Value| value.as_str().map(|text| printable(text).replace('\n', " "));
-    let members = ["id", "state", "by", "created", "base_version", "reason", "content_sha256", "version"];
-    let mut facts: Vec<_> =
-        members.into_iter().filter_map(|name| Some((name, with_short_names(name, &line(&body[name])?)))).collect();
+    let Reply { message: draft, response } = get(&session.client()?.plain(), id)?;
+    let line = |text: &str| printable(text).replace('\n', " ");
+    let by = draft.by.as_ref().map(short_name);
+    let members = [
+        ("id", Some(&draft.id)),
+        ("state", Some(&draft.state)),
+        ("by", by.as_ref()),
+        ("created", Some(&draft.created)),
+        ("base_version", Some(&draft.base_version)),
+        ("reason", draft.reason.as_ref()),
+        ("content_sha256", Some(&draft.content_sha256)),
+        ("version", draft.version.as_ref()),
+    ];
+    let mut facts: Vec<_> = members.into_iter().filter_map(|(name, text)| Some((name, line(text?)))).collect();
     if draft.approvals_needed > 0 {
-        let names: Vec<_> =
-            draft.approvals.iter().map(|approval| printable(&approval.by.short_name()).replace('\n', " ")).collect();
+        let names: Vec<_> = draft.approvals.iter().map(|approval| line(&approval.by.short_name())).collect();
         let count = format!("{} of {} {}", names.len(), draft.approvals_needed, names.join(", "));
         facts.push(("approvals", count.trim_end().to_owned()));
     }
 
-    if let (Some(by), Some(reason)) = (line(&body["rejection"]["by"]["name"]), line(&body["rejection"]["reason"])) {
-        facts.push(("rejection", format!("{}: {reason}", short_name(by))));
+    if let Some(rejection) = &draft.rejection {
+        facts.push(("rejection", line(&format!("{}: {}", short_name(&rejection.by.name), rejection.reason))));
     }
 
-    session.output.print_details(&body, &facts)?;
+    session.output.print_details(&response.body, &facts)?;
     if !session.output.is_for_person() {
         return Ok(());
     }
 
-    for change in draft.changes.as_array().into_iter().flatten() {
-        let name = line(&change["name"]).unwrap_or_default();
-        session.output.text(&match change["text"].as_str() {
+    for change in &draft.changes {
+        let name = line(&change.name);
+        session.output.text(&match &change.text {
             Some(text) => format!("\nwrites `{name}`:\n{}\n", printable(&text.trim_end().replace('\t', "    "))),
             None => format!("\nremoves `{name}`\n"),
         })?;
@@ -100,38 +109,38 @@ pub(super) fn edit(session: &mut Session, arguments: &Edit) -> Result<(), CliErr
 
     let id = &arguments.id;
     let client = session.client()?.plain();
-    let before: Draft = open(&client, id)?.parse()?;
-    let mut changes = before.changes.as_array().cloned().unwrap_or_default();
+    let mut content = open(&client, id)?.into_change();
     if let Some((name, file)) = &named {
-        changes.retain(|change| change["name"] != name.as_str());
-        changes.push(document(name, file)?);
+        content.changes.retain(|change| change.name != *name);
+        content.changes.push(document(name, file)?);
+    }
+    if let Some(tests) = arguments.tests.read()? {
+        content.tests = tests;
     }
 
-    let content = Content { changes: changes.into(), tests: arguments.tests.read()?.unwrap_or(before.tests) };
-    let validated = content.validate(&client)?;
+    let validated = validate(&client, &content)?;
     let files: Vec<_> = named.iter().map(|(name, file)| (name.as_str(), file.as_str())).collect();
     report_validation(session, &validated, &files)?;
 
-    let validation: Validation = validated.parse()?;
+    let validation = validated.message;
     // This also moves an outdated draft to the active version.
-    let body = content.body(Some(validation.base_version));
-    let edited = client.put(&format!("policies/drafts/{id}"), &body);
+    let body = content.to_draft(Some(validation.base_version));
+    let edited = client.call_for_reply(&EDIT_DRAFT.at([id], &body));
     let edited = edited.map_err(|error| explain(error.into(), "run the command again"))?;
     let next = if validation.approvals_needed == 0 { "activate" } else { "submit" };
     session.output.hint(&format!("{next} it: `keyward authz policy {next} {id}`"));
-    session.output.print_result(&edited.body, &format!("draft {id} was edited; nothing is in force yet"))
+    session.output.print_result(&edited.response.body, &format!("draft {id} was edited; nothing is in force yet"))
 }
 
 /// `authz policy submit`.
 pub(super) fn submit(session: &mut Session, arguments: &Submit) -> Result<(), CliError> {
     let id = &arguments.id;
     let client = session.client()?.plain();
-    let found: Draft = open(&client, id)?.parse()?;
-    let validated = Content { changes: found.changes, tests: found.tests }.validate(&client)?;
+    let validated = validate(&client, &open(&client, id)?.into_change())?;
     report_validation(session, &validated, &[])?;
     let submitted = send_for_review(&client, id, arguments.reason.as_deref())?;
     session.output.hint(&next_steps(id));
-    session.output.print_result(&submitted.body, &waiting(id, &submitted.parse()?))
+    session.output.print_result(&submitted.response.body, &waiting(id, &submitted.message))
 }
 
 /// `authz policy shadow`.
@@ -140,14 +149,13 @@ pub(super) fn shadow(session: &mut Session, arguments: &Shadow) -> Result<(), Cl
     let client = session.client()?.plain();
     open(&client, id)?;
 
-    let path = format!("policies/drafts/{id}/shadow");
     let result = json!({ "id": id, "shadow": !arguments.stop });
     if arguments.stop {
-        client.delete(&path, &[])?;
+        client.call(&END_SHADOW.at([id], &()))?;
         return session.output.print_result(&result, &format!("draft {id} is no longer in shadow mode"));
     }
 
-    client.post(&path, &json!({}))?;
+    client.call(&START_SHADOW.at([id], &()))?;
     session.output.hint("list what it would refuse: `keyward report denied -shadow`");
     session.output.print_result(&result, &format!("draft {id} is in shadow mode; the active rules still decide"))
 }
@@ -156,41 +164,43 @@ pub(super) fn shadow(session: &mut Session, arguments: &Shadow) -> Result<(), Cl
 pub(super) fn withdraw(session: &mut Session, id: &str) -> Result<(), CliError> {
     let client = session.client()?.plain();
     open(&client, id)?;
-    client.post(&format!("policies/drafts/{id}/withdraw"), &json!({}))?;
+    client.call(&WITHDRAW_DRAFT.at([id], &()))?;
     session.output.print_result(&json!({ "id": id, "state": "withdrawn" }), &format!("draft {id} was withdrawn"))
 }
 
 /// Reads a draft that has not ended.
-pub(super) fn open(client: &Client, id: &str) -> Result<Response, CliError> {
-    let response = get(client, id)?;
-    match response.parse::<Draft>()?.state.as_str() {
+pub(super) fn open(client: &Client, id: &str) -> Result<Draft, CliError> {
+    let draft = get(client, id)?.message;
+    match draft.state.as_str() {
         state @ ("active" | "superseded" | "rejected" | "withdrawn") => Err(CliError::Absent(
             format!("draft {id} is {state}; nothing was changed"),
             Some(format!("show it: `keyward authz policy show {id}`")),
         )),
-        _ => Ok(response),
+        _ => Ok(draft),
     }
 }
 
 /// The caller's newest draft of this content for the active version, if there is one.
-pub(super) fn find_own(client: &Client, content: &Content, validation: &Validation) -> Result<Option<Draft>, CliError> {
-    let texts = |changes: &Value| -> Vec<(Value, Value)> {
-        let changes = changes.as_array().into_iter().flatten();
-        changes.map(|change| (change["name"].clone(), change["text"].clone())).collect()
-    };
-    let Some(response) = client.get("policies/drafts", &[])? else { return Ok(None) };
-    Ok(response.parse::<Drafts>()?.drafts.into_iter().rfind(|draft| {
+pub(super) fn find_own(
+    client: &Client,
+    content: &PolicyChangeRequest,
+    validation: &Validation,
+) -> Result<Option<Draft>, CliError> {
+    let is_same = |(one, other): (&PolicyChange, &PolicyChange)| one.name == other.name && one.text == other.text;
+    let Some(open) = client.find(&LIST_DRAFTS.with(&()))? else { return Ok(None) };
+    Ok(open.drafts.into_iter().rfind(|draft| {
         draft.own
             && draft.base_version == validation.base_version
             && draft.tests == content.tests
-            && texts(&draft.changes) == texts(&content.changes)
+            && draft.changes.len() == content.changes.len()
+            && draft.changes.iter().zip(&content.changes).all(is_same)
     }))
 }
 
 /// Submits a draft.
-pub(super) fn send_for_review(client: &Client, id: &str, reason: Option<&str>) -> Result<Response, CliError> {
+pub(super) fn send_for_review(client: &Client, id: &str, reason: Option<&str>) -> Result<Reply<Draft>, CliError> {
     let body = SubmissionRequest { reason: reason.map(str::to_owned) };
-    let response = client.post(&format!("policies/drafts/{id}/submit"), &body);
+    let response = client.call_for_reply(&SUBMIT_DRAFT.at([id], &body));
     response.map_err(|error| explain(error.into(), &outdated_hint(id)))
 }
 
@@ -210,12 +220,12 @@ pub(super) fn approvals(count: u32) -> String {
     format!("{count} approval{}", if count == 1 { "" } else { "s" })
 }
 
-fn get(client: &Client, id: &str) -> Result<Response, CliError> {
+fn get(client: &Client, id: &str) -> Result<Reply<Draft>, CliError> {
     let absent = || {
         let hint = "list them: `keyward authz policy list -drafts`";
         CliError::Absent(format!("there is no draft `{id}`"), Some(hint.into()))
     };
-    find(client, &format!("policies/drafts/{id}"))?.ok_or_else(absent)
+    find_reply(client, &GET_DRAFT.at([id], &()))?.ok_or_else(absent)
 }
 
 fn waiting(id: &str, draft: &Draft) -> String {

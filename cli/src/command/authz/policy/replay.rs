@@ -2,7 +2,7 @@
 
 use clap::Args;
 use keyward_api::policy_steps::ReplayRequest;
-use keyward_api::replay::Replay;
+use keyward_api::routes::policies::SIMULATE_DRAFT;
 use keyward_model::text::printable;
 
 use crate::command::Session;
@@ -21,11 +21,11 @@ pub(crate) struct Arguments {
 /// `authz policy replay`.
 pub(super) fn run(session: &mut Session, Arguments { days, id }: &Arguments) -> Result<(), CliError> {
     let body = ReplayRequest { days: *days };
-    let response = session.client()?.plain().post(&format!("policies/drafts/{id}/simulate"), &body)?;
+    let reply = session.client()?.plain().call_for_reply(&SIMULATE_DRAFT.at([id], &body))?;
     if !session.output.is_for_person() {
-        return session.output.document(&response.body);
+        return session.output.document(&reply.response.body);
     }
-    let lines = response.parse::<Replay>()?.lines(usize::MAX);
+    let lines = reply.message.lines(usize::MAX);
     session
         .output
         .text(&lines.iter().map(|line| format!("{}\n", printable(&line.replace('\n', " ")))).collect::<String>())

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use keyward_api::directory::short_name;
+use keyward_api::policy_versions::{ChangedDocument, PolicyText, PolicyVersionDetail, PolicyVersionQuery};
+use keyward_api::routes::policies::{GET_POLICY_VERSION, LIST_POLICY_VERSIONS};
 use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
@@ -27,8 +29,8 @@ struct Texts {
 
 /// Compares the active version with `to`, or else with the previous one. `None` if there is no such version.
 pub(super) fn describe(client: &Client, to: Option<&str>) -> Result<Option<Undone>, CliError> {
-    let versions = client.get_body("policies/versions", &[])?;
-    let Some(active) = versions["versions"][0]["version"].as_str().and_then(number) else { return Ok(None) };
+    let versions = client.call(&LIST_POLICY_VERSIONS.with(&PolicyVersionQuery::default()))?.versions;
+    let Some(active) = versions.first().and_then(|newest| number(&newest.summary.version)) else { return Ok(None) };
 
     let (to, heading) = match to {
         Some(given) => (number(given), String::new()),
@@ -58,13 +60,11 @@ pub(super) fn describe(client: &Client, to: Option<&str>) -> Result<Option<Undon
 fn last_change(client: &Client, active: u64) -> Result<Option<(u64, String)>, CliError> {
     let mut last = active;
     while last > 0 {
-        let version = client.get_body(&format!("policies/versions/pv_{last}"), &[])?;
-        let changes = version["changes"].as_array().ok_or_else(|| CliError::missing_field("changes"))?;
-        let is_of_rules = |change: &Value| ["before", "after"].iter().any(|side| rule(change, side).is_some());
-        last = match version["from"].as_str().and_then(number).filter(|to| *to < last) {
+        let PolicyVersionDetail { summary, changes } = version(client, last)?;
+        last = match number(&summary.from).filter(|to| *to < last) {
             Some(to) => to,
-            None if changes.iter().any(is_of_rules) => {
-                return Ok(Some((last, short_name(version["by"].as_str().unwrap_or_default()))));
+            None if changes.iter().any(|change| rules(change).iter().any(Option::is_some)) => {
+                return Ok(Some((last, short_name(&summary.by))));
             }
             None => last - 1,
         };
@@ -72,25 +72,30 @@ fn last_change(client: &Client, active: u64) -> Result<Option<(u64, String)>, Cl
     Ok(None)
 }
 
-/// The text of a document before or after a change, unless it is an access entry.
-fn rule(change: &Value, side: &str) -> Option<String> {
-    let text = change[side]["text"].as_str()?;
+fn version(client: &Client, number: u64) -> Result<PolicyVersionDetail, CliError> {
+    Ok(client.call(&GET_POLICY_VERSION.at([&format!("pv_{number}")], &()))?)
+}
+
+/// The texts of a document before and after a change.
+fn rules(change: &ChangedDocument) -> [Option<String>; 2] {
+    [&change.before, &change.after].map(|source| rule(&change.name, source.as_ref()?))
+}
+
+/// The text of a document, unless it is an access entry.
+fn rule(name: &str, PolicyText { text, .. }: &PolicyText) -> Option<String> {
     let rule: Value = serde_json::from_str(text).unwrap_or_default();
-    let is_entry = change["name"].as_str().is_some_and(|name| name.starts_with(ENTRY_PREFIX))
+    let is_entry = name.starts_with(ENTRY_PREFIX)
         && rule["effect"] == "allow"
         && rule["principal"].as_str().is_some_and(|principal| principal.starts_with("id:"));
-    (!is_entry).then(|| text.to_owned())
+    (!is_entry).then(|| text.clone())
 }
 
 fn changed_documents(client: &Client, active: u64, to: u64) -> Result<BTreeMap<String, Texts>, CliError> {
     let mut documents = BTreeMap::new();
     for number in (to + 1..=active).rev() {
-        let version = client.get_body(&format!("policies/versions/pv_{number}"), &[])?;
-        for change in version["changes"].as_array().ok_or_else(|| CliError::missing_field("changes"))? {
-            let text = |side: &str| rule(change, side);
-            let name = change["name"].as_str().unwrap_or_default().to_owned();
-            let texts = documents.entry(name).or_insert_with(|| Texts { active: text("after"), restored: None });
-            texts.restored = text("before");
+        for change in version(client, number)?.changes {
+            let [before, after] = rules(&change);
+            documents.entry(change.name).or_insert(Texts { active: after, restored: None }).restored = before;
         }
     }
 

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use clap::Args;
 use keyward_api::directory::short_name;
-use keyward_api::policies::{Diagnostic, DraftRequest, PolicyChange, Validation};
+use keyward_api::policies::{Diagnostic, PolicyChange, PolicyChangeRequest, Validation, WrittenTest};
+use keyward_api::routes::policies::VALIDATE_POLICIES;
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Response};
-use serde_json::{Value, json};
+use keyward_sdk::{Client, Reply};
+use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -24,7 +25,7 @@ pub(crate) struct TestFile {
 
 impl TestFile {
     /// Reads the test cases, if the flag is given.
-    pub(super) fn read(&self) -> Result<Option<Vec<Value>>, CliError> {
+    pub(super) fn read(&self) -> Result<Option<Vec<WrittenTest>>, CliError> {
         let Some(file) = &self.tests else { return Ok(None) };
         let invalid = |error| CliError::Usage(format!("`{file}` is not a JSON list of test cases: {error}"));
         let text = input::document(file)?;
@@ -33,29 +34,17 @@ impl TestFile {
     }
 }
 
-/// The documents of a change, and its test cases.
-#[derive(Debug)]
-pub(super) struct Content {
-    pub(super) changes: Value,
-    pub(super) tests: Vec<Value>,
-}
-
-impl Content {
-    pub(super) fn body(&self, base_version: Option<String>) -> DraftRequest {
-        DraftRequest { changes: self.changes.clone(), tests: self.tests.clone(), base_version }
-    }
-
-    pub(super) fn validate(&self, client: &Client) -> Result<Response, CliError> {
-        Ok(client.post("policies/validate", &self.body(None))?)
-    }
+/// Has the server check a change.
+pub(super) fn validate(client: &Client, content: &PolicyChangeRequest) -> Result<Reply<Validation>, CliError> {
+    Ok(client.call_for_reply(&VALIDATE_POLICIES.with(content))?)
 }
 
 /// Builds a document for the server. CRLF becomes LF, which preserves line and column numbers.
-pub(super) fn document(name: &str, file: &str) -> Result<Value, CliError> {
+pub(super) fn document(name: &str, file: &str) -> Result<PolicyChange, CliError> {
     let text = input::document(file)?.replace("\r\n", "\n");
     let ending = Path::new(file).extension().and_then(|ending| ending.to_str()).map(str::to_ascii_lowercase);
     let language = ending.filter(|ending| matches!(ending.as_str(), "json" | "cedar"));
-    Ok(json!(PolicyChange { name: name.into(), text: Some(text), language, remove: None }))
+    Ok(PolicyChange { name: name.into(), text: Some(text), language, remove: None })
 }
 
 /// Derives a document name from a file name: `payments` for `rules/payments.json`.
@@ -78,10 +67,10 @@ pub(super) fn is_acceptable(validation: &Validation) -> bool {
 /// The change is invalid; the error lists the locations.
 pub(super) fn report_validation(
     session: &mut Session,
-    validated: &Response,
+    validated: &Reply<Validation>,
     files: &[(&str, &str)],
 ) -> Result<(), CliError> {
-    let validation: Validation = validated.parse()?;
+    let validation = &validated.message;
     let format_location = |of: &Diagnostic| {
         let name = of.name.as_deref().unwrap_or_default();
         let file = files.iter().find(|(known, _)| *known == name).map_or(name, |(_, file)| *file);
@@ -104,7 +93,7 @@ pub(super) fn report_validation(
         session.output.hint(&format!("{}: warning: {}", format_location(warning), printable(&warning.text)));
     }
 
-    if !is_acceptable(&validation) {
+    if !is_acceptable(validation) {
         let faults = validation.errors.iter().chain(&validation.lints);
         let faults = faults.map(|error| format!("{}: {}", format_location(error), printable(&error.text)));
         let lines: Vec<_> = faults.chain(validation.failed_tests.iter().map(|text| printable(text))).collect();
@@ -112,7 +101,7 @@ pub(super) fn report_validation(
         return Err(CliError::Server(format!("nothing was changed because of errors\n{}", lines.join("\n"))));
     }
 
-    effects(session, &validation, &validated.body)
+    effects(session, validation, &validated.response.body)
 }
 
 fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Result<(), CliError> {

@@ -1,15 +1,16 @@
 //! `authz policy list` and `read`.
 
 use clap::Args;
-use keyward_api::directory::with_short_names;
-use keyward_api::parse;
-use keyward_api::policy_steps::ActivatedVersion;
-use keyward_api::policy_versions::PolicyText;
+use keyward_api::directory::short_name;
+use keyward_api::policy_versions::PolicyVersionQuery;
+use keyward_api::routes::policies::{GET_ACTIVE_POLICIES, GET_POLICY_DOCUMENT, LIST_DRAFTS, LIST_POLICY_VERSIONS};
+use keyward_model::text::printable;
+use keyward_sdk::Reply;
 use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::responses::find;
+use crate::shared::responses::find_reply;
 use crate::terminal::output::cell;
 
 /// Arguments of `authz policy list`.
@@ -25,48 +26,52 @@ pub(crate) struct List {
 
 /// `authz policy list`.
 pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
-    let (path, member, columns): (_, _, &[(&str, &str)]) = match (arguments.drafts, arguments.history) {
-        (true, _) => (
-            "policies/drafts",
-            "drafts",
-            &[("Draft", "id"), ("For", "base_version"), ("Created", "created"), ("By", "by"), ("State", "state")],
-        ),
-        (_, true) => (
-            "policies/versions",
-            "versions",
-            &[("Version", "version"), ("Since", "at"), ("By", "by"), ("Reason", "reason")],
-        ),
-        _ => (
-            "policies/active",
-            "documents",
-            &[("Document", "name"), ("Language", "language"), ("Since", "since"), ("Rules", "policies")],
-        ),
-    };
+    const NONE: &str = "there are none";
+    let client = session.client()?.plain();
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
 
-    let response = session.client()?.plain().get_body(path, &[])?;
-    let rendered = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |one: &Value| columns.iter().map(|(_, name)| with_short_names(name, &rendered(&one[*name]))).collect();
-    let rows: Vec<Vec<String>> =
-        response[member].as_array().ok_or_else(|| CliError::missing_field(member))?.iter().map(row).collect();
-    let is_table = session.output.is_for_person();
-    if rows.is_empty() && is_table {
-        session.output.hint(match member {
-            "documents" => {
-                "there are no rules other than ACL policies; add one: `keyward authz policy write NAME FILE`"
-            }
-            _ => "there are none",
-        });
-        return Ok(());
+    if arguments.drafts {
+        let Reply { message, response } = client.call_for_reply(&LIST_DRAFTS.with(&()))?;
+        let rows = message.drafts.into_iter();
+        let rows = rows.map(|it| vec![it.id, it.base_version, it.created, or_dash(it.by.map(short_name)), it.state]);
+        return print(session, &response.body, &["Draft", "For", "Created", "By", "State"], rows.collect(), NONE);
     }
 
-    let headers: Vec<_> = columns.iter().map(|(header, _)| *header).collect();
-    session.output.rows(&response, &headers, &rows)?;
-    if is_table && member == "documents" {
-        let ActivatedVersion { version, .. } = parse(&response)?;
-        session.output.hint(&format!("version {version}"));
+    if arguments.history {
+        let call = LIST_POLICY_VERSIONS.with(&PolicyVersionQuery::default());
+        let Reply { message, response } = client.call_for_reply(&call)?;
+        let rows = message.versions.into_iter().map(|it| it.summary);
+        let rows = rows.map(|it| vec![it.version, it.at, short_name(it.by), or_dash(it.reason)]);
+        return print(session, &response.body, &["Version", "Since", "By", "Reason"], rows.collect(), NONE);
+    }
+
+    let Reply { message, response } = client.call_for_reply(&GET_ACTIVE_POLICIES.with(&()))?;
+    let shows_version = session.output.is_for_person() && !message.documents.is_empty();
+    let rows = message.documents.into_iter();
+    let rows = rows.map(|it| vec![it.name, it.language, it.since, or_dash(it.policies.map(|ids| cell(&ids.into())))]);
+    let none = "there are no rules other than ACL policies; add one: `keyward authz policy write NAME FILE`";
+    print(session, &response.body, &["Document", "Language", "Since", "Rules"], rows.collect(), none)?;
+    if shows_version {
+        session.output.hint(&format!("version {}", printable(&message.version)));
     }
 
     Ok(())
+}
+
+/// Prints a table, or `if_empty` to a person if it has no rows.
+fn print(
+    session: &mut Session,
+    body: &Value,
+    headers: &[&str],
+    rows: Vec<Vec<String>>,
+    if_empty: &str,
+) -> Result<(), CliError> {
+    if rows.is_empty() && session.output.is_for_person() {
+        session.output.hint(if_empty);
+        return Ok(());
+    }
+    let cells = |row: Vec<String>| row.into_iter().map(|text| cell(&text.into())).collect::<Vec<_>>();
+    session.output.rows(body, headers, rows.into_iter().map(cells))
 }
 
 /// `authz policy read`.
@@ -76,12 +81,12 @@ pub(super) fn read(session: &mut Session, name: &str) -> Result<(), CliError> {
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))
     };
 
-    let response = find(&session.client()?.plain(), &format!("policies/documents/{name}"))?.ok_or_else(absent)?.body;
+    let reply = find_reply(&session.client()?.plain(), &GET_POLICY_DOCUMENT.at([name], &()))?.ok_or_else(absent)?;
     if !session.output.is_for_person() {
-        return session.output.document(&response);
+        return session.output.document(&reply.response.body);
     }
 
-    let PolicyText { text, .. } = parse(&response)?;
+    let text = reply.message.source.text;
     let end = if text.ends_with('\n') { "" } else { "\n" };
     session.output.text(&format!("{text}{end}"))
 }

@@ -1,16 +1,18 @@
 //! A draft of rules: its effects, its replay, and its way into force.
 
 use askama::Template;
-use keyward_api::policies::{Draft, DraftRequest};
-use keyward_api::policy_steps::{ActivationRequest, SubmissionRequest};
+use keyward_api::policies::Draft;
+use keyward_api::policy_steps::{ActivationRequest, ReplayRequest, SubmissionRequest};
 use keyward_api::replay::Replay;
-use serde_json::{Value, json};
+use keyward_api::routes::policies::{
+    ACTIVATE_DRAFT, EDIT_DRAFT, GET_DRAFT, SIMULATE_DRAFT, SUBMIT_DRAFT, WITHDRAW_DRAFT,
+};
 
 use super::editor::{Line, difference};
-use super::listing::{ROWS, items, text};
+use super::listing::ROWS;
 use super::rule_change::{Verdict, reworded};
 use super::rules;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Count, Link, Time};
@@ -19,12 +21,8 @@ pub(super) fn link(id: &str) -> Link {
     Link::to("rule-draft").with("id", id)
 }
 
-pub(super) fn call(id: &str, step: &str, body: Value) -> Call {
-    Call::post("policies/drafts").segment(id).path(step).body(body)
-}
-
 async fn read(context: &Context, id: &str) -> Result<Draft, Failure> {
-    context.decode(Call::get("policies/drafts").segment(id)).await
+    context.call(GET_DRAFT.at([id], &())).await
 }
 
 /// The draft that a form edits, or an empty one.
@@ -34,7 +32,7 @@ pub(super) async fn edited(context: &Context) -> Result<Draft, Failure> {
 
 /// The names of the documents that a draft changes.
 pub(super) fn documents(draft: &Draft) -> String {
-    items(&draft.changes).map(|change| text(&change["name"])).collect::<Vec<_>>().join(", ")
+    draft.changes.iter().map(|change| change.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 #[derive(Template)]
@@ -57,10 +55,9 @@ pub(super) async fn show(context: &Context) -> Outcome {
 
     let mut documents = Vec::new();
     if is_open {
-        for change in items(&draft.changes).take(ROWS).collect::<Vec<_>>() {
-            let name = text(&change["name"]);
-            let before = rules::read(context, &name).await?.unwrap_or_default();
-            documents.push((name, difference(&before, &text(&change["text"]))));
+        for change in draft.changes.iter().take(ROWS) {
+            let before = rules::read(context, &change.name).await?.unwrap_or_default();
+            documents.push((change.name.clone(), difference(&before, change.text.as_deref().unwrap_or_default())));
         }
     }
 
@@ -68,17 +65,13 @@ pub(super) async fn show(context: &Context) -> Outcome {
         is_open,
         is_outdated: is_open && draft.base_version != active.version,
         may_change: rules::rights(context).await.1,
-        documents_omitted: items(&draft.changes).count().saturating_sub(ROWS),
+        documents_omitted: draft.changes.len().saturating_sub(ROWS),
         documents,
         draft,
     };
     let page = Page::new("Draft of rules", &details)?.below("Rules", Link::to("rules"));
     let page = page.command(Command::new("authz policy show").arg(id));
     Ok(if is_open { page.command(Command::new("authz policy replay").arg(id)) } else { page }.reply())
-}
-
-pub(super) fn content(draft: Draft) -> DraftRequest {
-    DraftRequest { changes: draft.changes, tests: draft.tests, base_version: None }
 }
 
 #[derive(Template)]
@@ -88,7 +81,7 @@ struct Effects {
 }
 
 pub(super) async fn effects(context: &Context) -> Outcome {
-    let content = content(read(context, context.param("id")).await?);
+    let content = read(context, context.param("id")).await?.into_change();
     Reply::fragment(&Effects { verdict: Verdict::ask(context, &content).await? })
 }
 
@@ -99,8 +92,8 @@ struct Replayed {
 }
 
 pub(super) async fn replay(context: &Context) -> Outcome {
-    let call = Call::ask("policies/drafts").segment(context.param("id")).path("simulate").body(json!({}));
-    Reply::fragment(&Replayed { replay: context.decode(call).await? })
+    let call = SIMULATE_DRAFT.at([context.param("id")], &ReplayRequest::default());
+    Reply::fragment(&Replayed { replay: context.call(call).await? })
 }
 
 /// A button of the draft's page.
@@ -115,13 +108,12 @@ pub(super) async fn step(context: &Context) -> Outcome {
 
     match context.param("step") {
         "withdraw" => {
-            context.send(call(id, "withdraw", json!({}))).await?;
+            context.call(WITHDRAW_DRAFT.at([id], &())).await?;
             Ok(Reply::done(Link::to("rules"), "The draft is withdrawn."))
         }
         "update" => {
-            let mut body = content(draft);
-            body.base_version = Some(rules::active(context).await?.version);
-            context.send(Call::put("policies/drafts").segment(id).body(json!(body))).await.map_err(reworded)?;
+            let body = draft.into_change().to_draft(Some(rules::active(context).await?.version));
+            context.call(EDIT_DRAFT.at([id], &body)).await.map_err(reworded)?;
             Ok(Reply::done(link(id), "The draft is now based on the version in force. It is not in force itself."))
         }
         _ => advance(context, id).await,
@@ -132,14 +124,14 @@ pub(super) async fn step(context: &Context) -> Outcome {
 pub(super) async fn advance(context: &Context, id: &str) -> Outcome {
     match context.param("step") {
         "submit" => {
-            let body = json!(SubmissionRequest { reason: context.given("reason") });
-            context.send(call(id, "submit", body)).await.map_err(reworded)?;
+            let body = SubmissionRequest { reason: context.given("reason") };
+            context.call(SUBMIT_DRAFT.at([id], &body)).await.map_err(reworded)?;
             Ok(Reply::done(link(id), "The change waits for approval. It is not in force."))
         }
         "activate" => {
-            let body = json!(ActivationRequest { force: context.param("force") == "true" });
-            let done = context.send(call(id, "activate", body)).await.map_err(reworded)?;
-            Ok(Reply::done(Link::to("rules"), format!("Version {} of the rules is in force.", text(&done["version"]))))
+            let body = ActivationRequest { force: context.param("force") == "true" };
+            let done = context.call(ACTIVATE_DRAFT.at([id], &body)).await.map_err(reworded)?;
+            Ok(Reply::done(Link::to("rules"), format!("Version {} of the rules is in force.", done.version)))
         }
         _ => Err(Failure::invalid("The form names no step.")),
     }

@@ -7,7 +7,8 @@ use askama::Template;
 use keyward_api::directory::LoginKey;
 use keyward_api::error::Code;
 use keyward_api::explanations::{AclMatch, Explanation, MissingEntry};
-use keyward_api::questions::AccessQuestion;
+use keyward_api::questions::ExplainRequest;
+use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_api::team::for_purposes;
 use serde_json::{Value, json};
 
@@ -145,11 +146,11 @@ pub(super) async fn result(context: &Context) -> Outcome {
     }
 
     let (explanation, remark) = if is_decision(principal) {
-        let body = AccessQuestion { decision_id: Some(principal.into()), ..Default::default() };
-        let call = Call::ask("policies/explain").body(json!(body));
-        (context.decode(call).await?, "The ACL policies are those of now, the rest is as of the denial.".into())
+        let body = ExplainRequest { decision_id: Some(principal.into()), ..Default::default() };
+        let call = EXPLAIN_DECISION.with(&body);
+        (context.call(call).await?, "The ACL policies are those of now, the rest is as of the denial.".into())
     } else {
-        ask(context, principal, question.body(context).await?).await?
+        ask(context, principal, question.body(context).await?.into()).await?
     };
     let path = explanation.uri.as_ref().map_or_else(|| question.path.to_owned(), |uri| path_of(uri));
     let who = match (is_about_others, explanation.subject.as_str()) {
@@ -168,10 +169,10 @@ pub(super) async fn result(context: &Context) -> Outcome {
 }
 
 /// Asks about the principal, and says how its name was understood.
-async fn ask(context: &Context, principal: &str, mut body: AccessQuestion) -> Result<(Explanation, String), Failure> {
+async fn ask(context: &Context, principal: &str, mut body: ExplainRequest) -> Result<(Explanation, String), Failure> {
     body.subject = Some(if principal.is_empty() { "self" } else { principal }.to_owned());
     if LoginKey::token_role(principal).is_none() {
-        match context.decode(Call::ask("policies/explain").body(json!(body))).await {
+        match context.call(EXPLAIN_DECISION.with(&body)).await {
             Err(failure) if failure.is(Code::SUBJECT_NOT_FOUND) => {}
             result => {
                 let explanation: Explanation = result.map_err(reworded)?;
@@ -193,7 +194,7 @@ async fn ask(context: &Context, principal: &str, mut body: AccessQuestion) -> Re
         )));
     };
     body.subject = Some(format!("token:{accessor}"));
-    let explanation = context.decode(Call::ask("policies/explain").body(json!(body))).await.map_err(reworded)?;
+    let explanation = context.call(EXPLAIN_DECISION.with(&body)).await.map_err(reworded)?;
     Ok((explanation, format!("Decided for the token with the accessor {accessor}. Others may have the same name.")))
 }
 

@@ -5,7 +5,8 @@
 
 use askama::Template;
 use keyward_api::error::Code;
-use keyward_api::policies::AclWarnings;
+use keyward_api::policies::AclLintRequest;
+use keyward_api::routes::policies::LINT_ACL_POLICY;
 use serde_json::{Value, json};
 
 use super::editor::{Edit, Finding, Line, conflict, difference, fingerprint};
@@ -71,8 +72,8 @@ pub(super) async fn review(context: &Context) -> Outcome {
 }
 
 async fn warnings(context: &Context, edit: &Edit) -> Result<Vec<Finding>, Failure> {
-    let call = Call::ask("sys/policies/lint").path(&edit.name).body(json!({ "policy": edit.text }));
-    match context.data::<AclWarnings>(call).await {
+    let call = LINT_ACL_POLICY.at([&edit.name], &AclLintRequest { policy: edit.text.clone() });
+    match context.call(call).await {
         Ok(found) => Ok(found.warnings.iter().map(|warning| locate(warning, &edit.text)).collect()),
         // The right to write may depend on parameters. Saving then shows the warnings.
         Err(failure) if failure.is_denied() => Ok(Vec::new()),

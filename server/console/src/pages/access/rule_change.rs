@@ -5,13 +5,12 @@
 
 use askama::Template;
 use keyward_api::error::Code;
-use keyward_api::policies::{Diagnostic, DraftRequest, Effect, PolicyChange, Validation};
-use serde_json::json;
+use keyward_api::policies::{Diagnostic, Effect, PolicyChange, PolicyChangeRequest, Validation};
+use keyward_api::routes::policies::{CREATE_DRAFT, EDIT_DRAFT, VALIDATE_POLICIES, WITHDRAW_DRAFT};
 
 use super::editor::{Edit, Finding, Line, conflict, difference};
-use super::listing::{items, text};
 use super::{drafts, rules};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
 
@@ -30,12 +29,12 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// Validates the `changes` and `tests` of `content`.
-    pub(super) async fn ask(context: &Context, content: &DraftRequest) -> Result<Self, Failure> {
-        let validation: Validation = context.decode(Call::ask("policies/validate").body(json!(content))).await?;
+    pub(super) async fn ask(context: &Context, content: &PolicyChangeRequest) -> Result<Self, Failure> {
+        let validation = context.call(VALIDATE_POLICIES.with(content)).await?;
         let general = |message: &str| Finding::new(message, "", None, None);
         let located = |found: &Diagnostic| {
-            let change = items(&content.changes).find(|change| change["name"].as_str() == found.name.as_deref());
-            let source = change.and_then(|change| change["text"].as_str()).unwrap_or_default();
+            let change = content.changes.iter().find(|change| found.name.as_ref() == Some(&change.name));
+            let source = change.and_then(|change| change.text.as_deref()).unwrap_or_default();
             let number = |number: Option<u64>| number.and_then(|number| usize::try_from(number).ok());
             Finding::new(&found.text, source, number(found.line), number(found.column))
         };
@@ -67,13 +66,13 @@ struct Review {
 }
 
 /// The change of the form, with the other changes and the tests of the draft that it edits.
-async fn content(context: &Context, edit: &Edit) -> Result<DraftRequest, Failure> {
-    let draft = drafts::edited(context).await?;
-    let mut changes: Vec<_> = items(&draft.changes).filter(|change| change["name"] != edit.name).cloned().collect();
+async fn content(context: &Context, edit: &Edit) -> Result<PolicyChangeRequest, Failure> {
+    let mut content = drafts::edited(context).await?.into_change();
+    content.changes.retain(|change| change.name != edit.name);
     let text = (!edit.is_removal).then(|| edit.text.clone());
     let remove = edit.is_removal.then_some(true);
-    changes.push(json!(PolicyChange { name: edit.name.clone(), text, language: None, remove }));
-    Ok(DraftRequest { changes: changes.into(), ..drafts::content(draft) })
+    content.changes.push(PolicyChange { name: edit.name.clone(), text, language: None, remove });
+    Ok(content)
 }
 
 pub(super) async fn review(context: &Context) -> Outcome {
@@ -90,12 +89,10 @@ pub(super) async fn save(context: &Context) -> Outcome {
     let edit = Edit::reviewed(context)?;
     edit.require_no_conflict(context, rules::read(context, &edit.name).await?.as_deref())?;
 
-    let mut body = content(context, &edit).await?;
-    body.base_version = Some(context.param("base_version").into());
+    let body = content(context, &edit).await?.to_draft(Some(context.param("base_version").into()));
     let edited = context.param("draft");
-    let call =
-        if edited.is_empty() { Call::post("policies/drafts") } else { Call::put("policies/drafts").segment(edited) };
-    let id = text(&context.send(call.body(json!(body))).await.map_err(reworded)?["id"]);
+    let call = if edited.is_empty() { CREATE_DRAFT.with(&body) } else { EDIT_DRAFT.at([edited], &body) };
+    let id = context.call(call).await.map_err(reworded)?.draft.id;
     if context.param("step") == "draft" {
         return Ok(Reply::done(drafts::link(&id), "The draft is saved. It is not in force."));
     }
@@ -103,7 +100,7 @@ pub(super) async fn save(context: &Context) -> Outcome {
     let outcome = drafts::advance(context, &id).await;
     if outcome.is_err() && edited.is_empty() {
         // The form still has the text. If this fails too, the list of rules shows the draft.
-        drop(context.send(drafts::call(&id, "withdraw", json!({}))).await);
+        drop(context.call(WITHDRAW_DRAFT.at([&id], &())).await);
     }
 
     outcome

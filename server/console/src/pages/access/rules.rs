@@ -4,12 +4,14 @@ use askama::Template;
 use keyward_api::policies::{Draft, Drafts};
 use keyward_api::policy_steps::PolicyRollbackRequest;
 use keyward_api::policy_versions::{
-    ActivePolicies, ListedPolicyVersion, PolicyVersion, PolicyVersionDetail, PolicyVersionPage,
+    ActivePolicies, ListedPolicyVersion, PolicyVersion, PolicyVersionPage, PolicyVersionQuery,
 };
-use serde_json::json;
+use keyward_api::routes::policies::{
+    GET_ACTIVE_POLICIES, GET_POLICY_DOCUMENT, GET_POLICY_VERSION, LIST_DRAFTS, LIST_POLICY_VERSIONS, ROLL_BACK_POLICIES,
+};
 
 use super::editor::{Editor, Line, difference, fingerprint};
-use super::listing::{Listing, items, text};
+use super::listing::Listing;
 use super::rule_change::reworded;
 use super::sentences::Sentences;
 use super::{Denied, RULES_PATH, drafts};
@@ -55,9 +57,9 @@ pub(super) async fn list(context: &Context) -> Outcome {
     }
 
     let mut active = active(context).await?;
-    let Drafts { drafts } = context.decode(Call::get("policies/drafts")).await?;
-    let history = Call::get("policies/versions").query("before", context.param("before"));
-    let PolicyVersionPage { mut versions, .. } = context.decode(history).await?;
+    let Drafts { drafts } = context.call(LIST_DRAFTS.with(&())).await?;
+    let history = LIST_POLICY_VERSIONS.with(&PolicyVersionQuery { before: context.given("before") });
+    let PolicyVersionPage { mut versions, .. } = context.call(history).await?;
     let sentences = Sentences::on(context, "").await;
     let page = Listing::of(context, active.documents.iter().map(|one| one.name.clone()).collect());
     active.documents.retain(|one| page.names.contains(&one.name));
@@ -70,14 +72,14 @@ pub(super) async fn list(context: &Context) -> Outcome {
 }
 
 pub(super) async fn active(context: &Context) -> Result<ActivePolicies, Failure> {
-    context.decode(Call::get("policies/active")).await
+    context.call(GET_ACTIVE_POLICIES.with(&())).await
 }
 
 /// The text of a document in force.
 pub(super) async fn read(context: &Context, name: &str) -> Result<Option<String>, Failure> {
-    match context.send(Call::get("policies/documents").segment(name)).await {
+    match context.call(GET_POLICY_DOCUMENT.at([name], &())).await {
         Err(failure) if failure.is_absent() => Ok(None),
-        result => Ok(Some(text(&result?["text"]))),
+        result => Ok(Some(result?.source.text)),
     }
 }
 
@@ -97,8 +99,8 @@ pub(super) async fn show(context: &Context) -> Outcome {
 
     let current = if name.is_empty() { None } else { read(context, name).await? };
     let drafted = drafts::edited(context).await?;
-    let drafted = items(&drafted.changes).find(|change| change["name"] == name);
-    let shown = drafted.and_then(|change| change["text"].as_str()).or(current.as_deref());
+    let drafted = drafted.changes.iter().find(|change| change.name == name);
+    let shown = drafted.and_then(|change| change.text.as_deref()).or(current.as_deref());
     if shown.is_none() && !name.is_empty() {
         return Err(Failure::absent(format!("There is no document \"{name}\".")));
     }
@@ -139,7 +141,7 @@ struct Changes {
 
 pub(super) async fn version(context: &Context) -> Outcome {
     let id = context.param("version");
-    let detail: PolicyVersionDetail = context.decode(Call::get("policies/versions").segment(id)).await?;
+    let detail = context.call(GET_POLICY_VERSION.at([id], &())).await?;
     let active = active(context).await?.version;
     let sentences = Sentences::on(context, "").await;
     let documents = detail.changes.into_iter().map(|change| {
@@ -155,9 +157,10 @@ pub(super) async fn version(context: &Context) -> Outcome {
 
 pub(super) async fn rollback(context: &Context) -> Outcome {
     let force = context.param("force") == "true";
-    let body = json!(PolicyRollbackRequest { to: context.given("to"), reason: context.given("reason"), force });
-    let call = Call::post("policies/rollback").header("if-match", &format!("\"{}\"", context.param("active")))?;
-    let done = context.send(call.body(body)).await.map_err(reworded)?;
-    let notice = format!("The rules are rolled back: version {} is in force.", text(&done["version"]));
+    let body = PolicyRollbackRequest { to: context.given("to"), reason: context.given("reason"), force };
+    let call = ROLL_BACK_POLICIES.with(&body);
+    let guarded = Call::to_route(&call.request).header("if-match", &format!("\"{}\"", context.param("active")))?;
+    let done = call.read(&context.send(guarded).await.map_err(reworded)?)?;
+    let notice = format!("The rules are rolled back: version {} is in force.", done.version);
     Ok(Reply::done(Link::to("rules"), notice))
 }

@@ -1,15 +1,13 @@
 //! The subjects that are permitted an action on a secret.
 
 use askama::Template;
-use keyward_api::explanations::{PermittedSubject, WhoCanPage};
-use keyward_api::parse;
-use serde_json::json;
+use keyward_api::questions::WhoCanRequest;
+use keyward_api::routes::policies::WHO_CAN;
 
 use super::listing::Named;
 use super::question::{Question, reworded};
 use super::sentences::Sentences;
 use super::{Denied, RULES_PATH};
-use crate::call::Call;
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Count, Link};
@@ -56,14 +54,14 @@ pub(super) async fn result(context: &Context) -> Outcome {
     }
 
     let question = Question::read(context);
-    let mut body = question.body(context).await?;
+    let mut body = WhoCanRequest::from(question.body(context).await?);
     let action = body.action.as_deref().unwrap_or_default().replace('_', " ");
     body.limit = Some(SUBJECTS_MAX);
     body.after = context.has("after").then(|| context.param("after").into());
 
-    let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(json!(body))).await.map_err(reworded)?;
+    let page = context.call(WHO_CAN.with(&body)).await.map_err(reworded)?;
     let sentences = Sentences::on(context, question.path).await;
-    let rows = parse::<Vec<PermittedSubject>>(&page.who.into())?.into_iter().map(|one| {
+    let rows = page.who.into_iter().map(|one| {
         let policy = one.by.strip_prefix("ACL policy ");
         let link = policy.map_or_else(|| Link::to("rules"), |name| Link::to("policy").with("name", name));
         Row {

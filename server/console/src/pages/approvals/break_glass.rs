@@ -4,14 +4,20 @@
 //! access may first wait for approval, and is reviewed after it has closed. The API enforces all of this.
 
 use askama::Template;
-use keyward_api::SecretData;
 use keyward_api::break_glass::{
     self as api, Access, MINUTES_DEFAULT, MINUTES_MAX, REASON_CHARS_MIN, Rotation, SECRETS_MAX, State, TEXT_CHARS_MAX,
     USES_DEFAULT, USES_MAX,
 };
+use keyward_api::conditions::BREAK_GLASS_HEADER;
+use keyward_api::reads::ReadRequest;
+use keyward_api::routes::break_glass::{
+    CLOSE_EMERGENCY_ACCESS, GET_EMERGENCY_ACCESS, LIST_EMERGENCY_ACCESSES, REQUEST_EMERGENCY_ACCESS,
+    REVIEW_EMERGENCY_ACCESS,
+};
+use keyward_api::routes::secrets::READ_SECRET;
+use keyward_api::{Null, SecretData, parse_text};
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_model::text::pasted;
-use serde_json::{Value, json};
 
 use super::wording::{self, visible};
 use crate::call::{Call, Failure};
@@ -44,14 +50,14 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let path = context.param("path");
     let is_all = context.has("all");
     if !id.is_empty() {
-        let accesses = vec![context.decode(Call::get("break-glass").segment(id)).await?];
+        let accesses = vec![context.call(GET_EMERGENCY_ACCESS.at([id], &())).await?];
         let page = Page::new("Emergency access", &Accesses { path, is_all, is_single: true, accesses, next: None })?;
         let page = page.below("Break-glass", Link::to("break-glass"));
         return Ok(page.command(Command::new("break-glass show").arg(id)).reply());
     }
 
-    let call = Call::get("break-glass").query("open", if is_all { "" } else { "true" });
-    let list: api::Page = context.decode(call.query("after", context.param("after"))).await?;
+    let query = api::EmergencyQuery { after: context.given("after"), open: (!is_all).then_some(true), own: None };
+    let list = context.call(LIST_EMERGENCY_ACCESSES.with(&query)).await?;
     let next = context.next_page(list.next);
     let page = Page::new("Break-glass", &Accesses { path, is_all, is_single: false, accesses: list.accesses, next })?;
     let request =
@@ -66,15 +72,15 @@ pub(super) async fn request(context: &Context) -> Outcome {
         context.typed(name).parse::<u32>().map(Some).map_err(invalid)
     };
 
-    let body = json!(api::Request {
+    let body = api::Request {
         uris: context.param("secrets").lines().map(pasted).filter(|name| !name.is_empty()).map(str::to_owned).collect(),
         reason: context.typed("reason").to_owned(),
         duration_minutes: number("minutes")?,
         max_uses_per_secret: number("uses")?,
         ticket: context.given("ticket").map(api::TicketReference::Text),
         ..api::Request::default()
-    });
-    let access: Access = context.decode(Call::post("break-glass").body(body)).await?;
+    };
+    let access = context.call(REQUEST_EMERGENCY_ACCESS.with(&body)).await?;
     let is_active = access.state == State::Active;
     Ok(done(&access, if is_active { "You can read now." } else { "Your request is sent, and waits for approval." }))
 }
@@ -87,32 +93,30 @@ pub(super) async fn read(context: &Context) -> Outcome {
         return Err(Failure::invalid("Name the emergency access."));
     }
 
-    let call = Call::post("secrets/read").header("keyward-break-glass", id)?;
-    let mut body = context.send(call.body(json!({ "uri": context.param("uri") }))).await?;
-    let data = match body.get_mut("data").map(Value::take) {
-        Some(Value::Object(members)) => SecretData::new(members),
-        _ => return Err(Failure::invalid("The response has no value.")),
+    let call = READ_SECRET.with(&ReadRequest::of(context.param("uri"), None));
+    let read = call.read(&context.send(Call::to_route(&call.request).header(BREAK_GLASS_HEADER, id)?).await?)?;
+    let Some((data, after)) = read.data.zip(read.break_glass) else {
+        return Err(Failure::invalid("The response has no value."));
     };
 
-    let after: api::AccessUse = keyward_api::parse(&body["break_glass"])?;
+    let members = data.into_iter().map(|(name, json)| Ok((name, parse_text(json.expose().get(), Null::Absent)?)));
+    let data = SecretData::new(members.collect::<Result<_, Failure>>()?);
     let window_end = Time::relative(after.window_end.as_deref().unwrap_or_default());
     Reply::fragment(&Revealed { data: &data, uses_remaining: after.uses_remaining.into(), window_end })
 }
 
 pub(super) async fn close(context: &Context) -> Outcome {
-    Ok(done(&step(context, "close", json!({})).await?, "The access is closed."))
+    let call = CLOSE_EMERGENCY_ACCESS.at([context.param("id")], &api::Comment::default());
+    Ok(done(&context.call(call).await?, "The access is closed."))
 }
 
 pub(super) async fn review(context: &Context) -> Outcome {
     let outcome =
         keyward_api::parse(&context.param("outcome").into()).map_err(|_| Failure::invalid("Choose the outcome."))?;
 
-    let body = json!(api::ReviewRequest { outcome, notes: context.given("notes") });
-    Ok(done(&step(context, "review", body).await?, "Your review is recorded."))
-}
-
-async fn step(context: &Context, step: &str, body: Value) -> Result<Access, Failure> {
-    context.decode(Call::post("break-glass").segment(context.param("id")).path(step).body(body)).await
+    let body = api::ReviewRequest { outcome, notes: context.given("notes") };
+    let call = REVIEW_EMERGENCY_ACCESS.at([context.param("id")], &body);
+    Ok(done(&context.call(call).await?, "Your review is recorded."))
 }
 
 fn done(access: &Access, notice: &str) -> Reply {

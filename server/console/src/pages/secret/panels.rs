@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use keyward_api::egress::{Rule, RuleList, RuleStatus};
-use keyward_api::explanations::{PermittedSubject, WhoCanPage};
+use keyward_api::explanations::PermittedSubject;
+use keyward_api::questions::WhoCanRequest;
 use keyward_api::readers::{SecretReaders, VersionReader};
 use keyward_api::rotations::Rotation;
 use keyward_api::rotations::{LATEST, StatusQuery};
 use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
+use keyward_api::routes::policies::WHO_CAN;
 use keyward_api::routes::rotations::{GET_ROTATION, GET_SCHEDULE};
 use keyward_api::schedules::ScheduleAddress;
 use keyward_api::schedules::{Deadline, RotationStatus, Schedule, ScheduleStatus};
@@ -92,10 +94,11 @@ pub(super) async fn access(context: &Context) -> Outcome {
     if let Some(note) = denied(context, "who can read it", "sys/authz/policies").await {
         return note;
     }
-    let body = json!({"uri": uri(&place)?, "action": "read", "limit": SUBJECTS_SHOWN});
-    let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await?;
-    let subjects = page.who.iter().map(keyward_api::parse).collect::<Result<_, _>>()?;
-    Reply::fragment(&Access { place: &place, subjects, has_more: page.next.is_some() })
+    let action = Some("read".into());
+    let body =
+        WhoCanRequest { uri: Some(uri(&place)?), action, limit: Some(SUBJECTS_SHOWN), ..WhoCanRequest::default() };
+    let page = context.call(WHO_CAN.with(&body)).await?;
+    Reply::fragment(&Access { place: &place, subjects: page.who, has_more: page.next.is_some() })
 }
 
 fn uri(place: &SecretAddress) -> Result<String, Failure> {

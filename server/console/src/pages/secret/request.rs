@@ -4,7 +4,8 @@
 //! has no right.
 
 use askama::Template;
-use keyward_api::approvals::{PATH as INBOX, Request, RequestPage};
+use keyward_api::approvals::{InboxQuery, Request};
+use keyward_api::routes::approvals::LIST_INBOX;
 use keyward_api::team::{BorrowRequest, Level};
 use keyward_model::secret_uri::covers;
 use serde_json::json;
@@ -49,8 +50,8 @@ struct Card<'a> {
 
 impl<'a> Card<'a> {
     async fn load(context: &Context, path: &'a str) -> Result<Self, Failure> {
-        let call = Call::get(INBOX).query("kind", "borrow").query("limit", ROWS_MAX);
-        let open: Option<RequestPage> = optional(context.data(call).await)?;
+        let query = InboxQuery { kind: Some("borrow".into()), limit: Some(ROWS_MAX), ..InboxQuery::default() };
+        let open = optional(context.call(LIST_INBOX.with(&query)).await)?;
 
         let mut requests = Vec::new();
         for request in open.unwrap_or_default().requests {

@@ -1,10 +1,11 @@
 //! Requests that wait for a second person, and the person's own that were rejected.
 
-use keyward_api::approvals::{PATH, Request, RequestPage};
+use keyward_api::approvals::{InboxQuery, Request};
+use keyward_api::routes::approvals::LIST_INBOX;
 use keyward_model::OrderBy as _;
 
 use super::{Item, Part, Remark};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::approvals::{own_rejected, rejection};
 use crate::view::{Link, Time};
@@ -13,7 +14,8 @@ use crate::view::{Link, Time};
 const REQUESTS_MAX: usize = 100;
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
-    let mut page: RequestPage = context.data(Call::get(PATH).query("limit", REQUESTS_MAX)).await?;
+    let query = InboxQuery { limit: Some(REQUESTS_MAX), ..InboxQuery::default() };
+    let mut page = context.call(LIST_INBOX.with(&query)).await?;
     page.requests.order_by_key(|request| (!request.may_approve, request.kind != "break_glass"));
     let mut part = Part::new("Approvals", Link::to("approvals"));
     page.requests.extend(own_rejected(context, "").await);

@@ -1,18 +1,34 @@
 //! Takes a change of entries through the drafts of rules, and through their review while approvals are on.
 
-use keyward_api::policies::DraftRequest;
+use keyward_api::policies::{Diagnostic, PolicyChange, PolicyChangeRequest};
 use keyward_api::policy_steps::{ActivationRequest, SubmissionRequest};
+use keyward_api::routes::policies::{
+    ACTIVATE_DRAFT, CREATE_DRAFT, EDIT_DRAFT, GET_ACTIVE_POLICIES, LIST_DRAFTS, SUBMIT_DRAFT, VALIDATE_POLICIES,
+    WITHDRAW_DRAFT,
+};
 use keyward_core::error::{Problem, Refusal};
-use serde_json::{Value, json};
 
-use crate::steps::{Steps, items, text};
+use crate::steps::Steps;
 
-const DRAFTS: &str = "policies/drafts";
 /// How often a change is tried while others activate rules at the same time.
 const ATTEMPTS: usize = 4;
 
+/// The change that writes the document of an entry.
+pub(super) fn write(document: &str, text: String) -> PolicyChange {
+    PolicyChange { name: document.into(), text: Some(text), language: Some("json".into()), remove: None }
+}
+
+/// The change that removes the document of an entry.
+pub(super) fn remove(document: &str) -> PolicyChange {
+    PolicyChange { name: document.into(), remove: Some(true), ..PolicyChange::default() }
+}
+
 /// Makes the change, or returns the id of the draft that waits for approval.
-pub(super) async fn apply(steps: &mut Steps<'_>, changes: &Value, reason: &str) -> Result<Option<String>, Refusal> {
+pub(super) async fn apply(
+    steps: &mut Steps<'_>,
+    changes: &[PolicyChange],
+    reason: &str,
+) -> Result<Option<String>, Refusal> {
     for _ in 1..ATTEMPTS {
         match attempt(steps, changes, reason).await {
             Err(refusal) if refusal.problem() == Problem::POLICY_VERSION_CONFLICT => {}
@@ -22,51 +38,50 @@ pub(super) async fn apply(steps: &mut Steps<'_>, changes: &Value, reason: &str) 
     attempt(steps, changes, reason).await
 }
 
-async fn attempt(steps: &mut Steps<'_>, changes: &Value, reason: &str) -> Result<Option<String>, Refusal> {
+async fn attempt(steps: &mut Steps<'_>, changes: &[PolicyChange], reason: &str) -> Result<Option<String>, Refusal> {
     // A removal never waits, so it has no earlier draft to continue.
-    let is_removal = items(changes).iter().all(|change| change["remove"] == true);
-    let open = if is_removal { Value::Null } else { steps.get(DRAFTS).await? };
-    let earlier = items(&open["drafts"]).iter().find(|draft| draft["own"] == true && draft["changes"] == *changes);
-    let mut path = DRAFTS.to_owned();
-    if let Some(draft) = earlier {
-        let id = text(&draft["id"])?;
-        let is_current = draft["base_version"] == steps.get("policies/active").await?["version"];
-        match text(&draft["state"])? {
-            "approved" if is_current => return activate(steps, id).await,
-            "in_review" if is_current && draft["approvals_needed"] != 0 => return Ok(Some(id.to_owned())),
+    let is_removal = changes.iter().all(|change| change.remove == Some(true));
+    let open = if is_removal { Vec::new() } else { steps.call(LIST_DRAFTS.with(&())).await?.drafts };
+    let change = PolicyChangeRequest { changes: changes.to_vec(), tests: Vec::new() };
+    let content = change.to_draft(None);
+
+    let mut call = CREATE_DRAFT.with(&content);
+    if let Some(draft) = open.into_iter().find(|draft| draft.own && draft.changes == changes) {
+        let is_current = draft.base_version == steps.call(GET_ACTIVE_POLICIES.with(&())).await?.version;
+        match draft.state.as_str() {
+            "approved" if is_current => return activate(steps, &draft.id).await,
+            "in_review" if is_current && draft.approvals_needed != 0 => return Ok(Some(draft.id)),
             // Another change of these entries came first. An edit bases the draft on the active rules.
-            _ => path = format!("{DRAFTS}/{id}"),
+            _ => call = EDIT_DRAFT.at([&draft.id], &content),
         }
     }
 
-    let content = json!(DraftRequest { changes: changes.clone(), ..DraftRequest::default() });
-    let draft = match steps.post(&path, &content).await {
+    let stored = match steps.call(call).await {
         Err(refusal) if refusal.problem() == Problem::POLICY_INVALID => {
-            let validation = steps.post("policies/validate", &content).await?;
-            return Err(Refusal::malformed(messages(&validation["errors"]).join("; ")));
+            let validation = steps.call(VALIDATE_POLICIES.with(&change)).await?;
+            return Err(Refusal::malformed(messages(&validation.errors).join("; ")));
         }
         other => other?,
     };
 
-    let id = text(&draft["id"])?;
-    let result = if draft["approvals_needed"] == 0 {
+    let id = stored.draft.id.as_str();
+    let needed = stored.draft.approvals_needed;
+    let result = if needed == 0 {
         activate(steps, id).await
     } else {
-        steps
-            .post(&format!("{DRAFTS}/{id}/submit"), &json!(SubmissionRequest { reason: Some(reason.into()) }))
-            .await
-            .map(|_| Some(id.to_owned()))
+        let submission = SUBMIT_DRAFT.at([id], &SubmissionRequest { reason: Some(reason.into()) });
+        steps.call(submission).await.map(|_| Some(id.to_owned()))
     };
     if result.is_ok() {
-        steps.notes.extend(messages(&draft["warnings"]));
-        if let Some(needed @ 2..) = draft["approvals_needed"].as_u64() {
+        steps.notes.extend(messages(&stored.warnings));
+        if needed >= 2 {
             steps
                 .notes
                 .push(format!("{needed} other people must approve this: `keyward approvals show {id}` has details"));
         }
     } else {
         // A draft that stays behind has no effect, so the first failure is the one to report.
-        steps.post(&format!("{DRAFTS}/{id}/withdraw"), &json!({})).await.ok();
+        steps.call(WITHDRAW_DRAFT.at([id], &())).await.ok();
     }
 
     result
@@ -74,9 +89,9 @@ async fn attempt(steps: &mut Steps<'_>, changes: &Value, reason: &str) -> Result
 
 /// An entry only permits, so callers lose no right except the one that they named.
 async fn activate(steps: &Steps<'_>, id: &str) -> Result<Option<String>, Refusal> {
-    steps.post(&format!("{DRAFTS}/{id}/activate"), &json!(ActivationRequest { force: true })).await.map(|_| None)
+    steps.call(ACTIVATE_DRAFT.at([id], &ActivationRequest { force: true })).await.map(|_| None)
 }
 
-fn messages(diagnostics: &Value) -> Vec<String> {
-    items(diagnostics).iter().filter_map(|diagnostic| diagnostic["text"].as_str()).map(str::to_owned).collect()
+fn messages(diagnostics: &[Diagnostic]) -> Vec<String> {
+    diagnostics.iter().map(|diagnostic| diagnostic.text.clone()).collect()
 }

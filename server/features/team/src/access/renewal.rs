@@ -8,7 +8,6 @@ use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::team::is_admin_policy_outdated;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
 use tokio::task::coop::consume_budget;
 
 use super::rule::{self, Rule, Selection};
@@ -30,8 +29,8 @@ pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         if context.worker.tables()?.rules.documents.contains_key(&document) {
             return Err(Refusal::malformed(rule::edited(&document)));
         }
-        changes.push(json!({ "name": document, "language": "json", "text": renewed.text()? }));
-        changes.push(json!({ "name": entry.document, "remove": true }));
+        changes.push(draft::write(&document, renewed.text()?));
+        changes.push(draft::remove(&entry.document));
         entries.push(Entry { document, ..entry.clone() });
     }
 
@@ -39,7 +38,7 @@ pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let policy = admin_policy::renew(&steps).await?;
     let mut pending = None;
     if !changes.is_empty() {
-        pending = draft::apply(&mut steps, &changes.into(), "let the `write` entries rotate").await?;
+        pending = draft::apply(&mut steps, &changes, "let the `write` entries rotate").await?;
     }
     respond(&RENEW_ACCESS, &Renewal { policy, entries, pending, notes: steps.notes })
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use keyward_api::questions::ExplainRequest;
+use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_api::team::Level;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
@@ -9,7 +11,6 @@ use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::resources::{Action, Resources};
 use keyward_model::secret_uri::{self, escaped};
 use keyward_policy::Operation;
-use serde_json::json;
 
 use crate::steps::Steps;
 
@@ -217,11 +218,14 @@ impl Target {
         // The evaluator decides about secrets, so a made-up name stands for those in a folder.
         let any = if self.path.ends_with('/') { "any" } else { "" };
         let uri = format!("{}://{}{any}", self.mount.scheme(), escaped(&self.path));
-        let mut question = json!({ "subject": principal, "action": action, "uri": uri });
-        if let Some(purpose) = purpose {
-            question["purpose"] = purpose.into();
-        }
-        Some(steps.post("policies/explain", &question).await.ok()?["decision"].as_str()? == "allow")
+        let question = ExplainRequest {
+            subject: Some(principal.into()),
+            action: Some(action.into()),
+            uri: Some(uri),
+            purpose: purpose.map(str::to_owned),
+            ..ExplainRequest::default()
+        };
+        Some(steps.call(EXPLAIN_DECISION.with(&question)).await.ok()?.decision == "allow")
     }
 }
 
