@@ -10,6 +10,7 @@ mod subjects;
 
 use std::sync::Arc;
 
+use keyward_api::routes::audit::{RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
 use keyward_approvals::approver::CHANGES_PATH;
 use keyward_cedar::Action;
 use keyward_cedar::generic::{ACTION, Party, Question};
@@ -192,8 +193,8 @@ impl<'a> Secrets<'a> {
         let (operation, path, needs_sudo) = match action {
             Action::PolicyRead => (Operation::Read, RULES_PATH, false),
             Action::PolicyApprove => (Operation::Update, CHANGES_PATH, false),
-            Action::AuditRead => (Operation::Update, "sys/audit-search", false),
-            Action::AuditResolve => (Operation::Update, "audit/resolve", false),
+            Action::AuditRead => (Operation::Update, SEARCH_AUDIT.declaration.path, false),
+            Action::AuditResolve => (Operation::Update, RESOLVE_AUDIT_NAMES.declaration.path, false),
             _ => (Operation::Update, RULES_PATH, true),
         };
         for login in logins {

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures_util::future::try_join_all;
 use keyward_api::incidents::{Action, Fate, Item, ItemState, Kind, Row, RowKind, RowState, named};
+use keyward_api::routes::reports::REPORT_READS;
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_model::text::quoted;
@@ -270,8 +271,11 @@ async fn add_programs(
         let mut seen = BTreeSet::new();
         for place in credential.places.iter().filter(|it| seen.insert((it.path, it.key))) {
             let Some((mount, below)) = tables.mounts.resolve(place.path) else { continue };
-            let route =
-                if mount.has_uris() { format!("sys/readers/{}", place.path) } else { "sys/reports/reads".into() };
+            let route = if mount.has_uris() {
+                format!("sys/readers/{}", place.path)
+            } else {
+                REPORT_READS.declaration.path.into()
+            };
             if wanted.len() >= ASKED_MAX || rights.is_denied(Operation::Read, &route) {
                 is_partial = true;
                 continue;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_api::directory::{Access, Right};
+use keyward_api::routes::reports::REPORT_READS;
 use keyward_api::routes::team::SHOW_ACCESS;
 use keyward_cedar::{APPROVALS_MAX, Action, Attributes, Effect, Name, PrincipalKind, RuleScope, UNNAMED};
 use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
@@ -125,7 +126,7 @@ impl<'a> Survey<'a> {
         let Some(entity) = party.id else { return Ok(()) };
 
         // This route must not show what a `deny` on the report of reads hides.
-        if context.rights()?.is_denied(Operation::Read, "sys/reports/reads") {
+        if context.rights()?.is_denied(Operation::Read, REPORT_READS.declaration.path) {
             self.gaps.insert("last reads are left out, since a policy denies you sys/reports/reads".into());
             return Ok(());
         }
