@@ -1,5 +1,16 @@
 //! The ACL policy rule that a request needs.
 
+use keyward_api::grant_requests::{GrantBatchRequest, GrantRequest};
+use keyward_api::leases::IssueRequest;
+use keyward_api::reads::ReadRequest;
+use keyward_api::route::Declaration;
+use keyward_api::routes::events::WATCH_EVENTS;
+use keyward_api::routes::execute::{LIST_EGRESS_RULES, TEST_EGRESS_RULES};
+use keyward_api::routes::grants::{ISSUE_GRANT, ISSUE_GRANTS};
+use keyward_api::routes::leases::ISSUE_LEASE;
+use keyward_api::routes::policies::{EXPLAIN_DECISION, VALIDATE_POLICIES, WHO_CAN};
+use keyward_api::routes::secrets::READ_SECRET;
+use keyward_api::try_decode;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use serde_json::Value;
@@ -37,35 +48,53 @@ pub(crate) fn line(method: &str, path: &str, more: &[String]) -> String {
 /// The rules for a request to a native endpoint, expressed in Vault's paths. `None` for other endpoints.
 pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<String> {
     const POLICIES: &str = "sys/authz/policies";
-    let secret = |body: &Value| {
-        let uri = SecretUri::parse(body["uri"].as_str()?, Form::Secret).ok()?;
-        let family = match uri.engine() {
-            Some("db") if path == "secrets/read" || body["action"] == "read" => "static-creds",
-            Some("db" | "aws") => "creds",
-            _ => "data",
-        };
-        Some(block("GET", &format!("{}/{family}/{}", uri.mount(), uri.stored_path())))
-    };
-
     let body = body.unwrap_or(&Value::Null);
-    match path {
-        "grants" | "leases" if method == "POST" => secret(body),
-        "secrets/read" => secret(body),
-        "grants/batch" => body["items"].as_array()?.iter().map(secret).collect(),
-        _ if path == "leases" || path.starts_with("leases/") => {
-            Some("# leases of one's own need no rule but that for their role\n".to_owned())
-        }
-        "sys/egress-rules" => Some("# a listing shows the egress rules that the token may read\n".to_owned()),
-        _ if path.starts_with("sys/egress-test/") => Some(block("GET", &path.replacen("egress-test", "egress", 1))),
-        "events" => Some("# events for readable secrets need no rule\n".to_owned()),
-        _ if path == "grants" || path.starts_with("grants/") => Some("# grants of one's own need no rule\n".to_owned()),
-        "policies/explain" | "policies/who-can" | "policies/validate" => Some(block("GET", POLICIES)),
-        _ if path.starts_with("policies/") && method == "GET" => Some(block("GET", POLICIES)),
-        _ if path.starts_with("policies/") => {
-            Some(format!("path \"{POLICIES}\" {{\n  capabilities = [\"update\", \"sudo\"]\n}}\n"))
-        }
-        _ => None,
+    let is = |route: Declaration| route.path == path;
+    let is_below = |name: &str| path.split('/').next() == Some(name);
+    let granted = |uri: &str, action: Option<&str>| for_secret(uri, action == Some("read"));
+
+    if is(READ_SECRET.declaration) {
+        return for_secret(&try_decode::<ReadRequest>(body)?.uri?, true);
     }
+    if is(ISSUE_LEASE.declaration) && method == "POST" {
+        return for_secret(&try_decode::<IssueRequest>(body)?.uri, false);
+    }
+    if is(ISSUE_GRANT.declaration) && method == "POST" {
+        let request: GrantRequest = try_decode(body)?;
+        return granted(&request.uri, request.action.as_deref());
+    }
+    if is(ISSUE_GRANTS.declaration) {
+        let request: GrantBatchRequest = try_decode(body)?;
+        return request.items.iter().map(|item| granted(&item.uri, item.action.as_deref())).collect();
+    }
+    if let Some([secret]) = TEST_EGRESS_RULES.captures(path) {
+        return Some(block("GET", &format!("sys/egress/{secret}")));
+    }
+
+    let is_question =
+        [EXPLAIN_DECISION.declaration, WHO_CAN.declaration, VALIDATE_POLICIES.declaration].into_iter().any(is);
+    Some(match path.strip_prefix("policies/") {
+        Some(_) if is_question || method == "GET" => block("GET", POLICIES),
+        Some(_) => format!("path \"{POLICIES}\" {{\n  capabilities = [\"update\", \"sudo\"]\n}}\n"),
+        None if is_below("leases") => "# leases of one's own need no rule but that for their role\n".to_owned(),
+        None if is_below("grants") => "# grants of one's own need no rule\n".to_owned(),
+        None if is(LIST_EGRESS_RULES.declaration) => {
+            "# a listing shows the egress rules that the token may read\n".to_owned()
+        }
+        None if is(WATCH_EVENTS.declaration) => "# events for readable secrets need no rule\n".to_owned(),
+        None => return None,
+    })
+}
+
+/// The rule for getting the value of a secret or role. A database role is static if the value `is_read`.
+fn for_secret(uri: &str, is_read: bool) -> Option<String> {
+    let uri = SecretUri::parse(uri, Form::Secret).ok()?;
+    let family = match uri.engine() {
+        Some("db") if is_read => "static-creds",
+        Some("db" | "aws") => "creds",
+        _ => "data",
+    };
+    Some(block("GET", &format!("{}/{family}/{}", uri.mount(), uri.stored_path())))
 }
 
 /// The rule as a multi-line block.

@@ -1,4 +1,4 @@
-//! Calls the operations that need a second person: changes of rules, and emergency access.
+//! Calls the operations that need a second person: changes of rules, emergency access, and the inbox.
 
 use keyward_tests::server::ROOT;
 use serde_json::{Value, json};
@@ -34,6 +34,9 @@ fn policies() {
     let explained =
         api.post("explainDecision", &json!({ "subject": "policy:admin", "uri": URI, "context": { "mfa": true } }));
     assert!(explained["near_misses"][0]["failed"][0].is_object(), "{explained}");
+    let unmatched = r#"path "secret/*/db" { capabilities = ["read"] }"#;
+    let lint = api.call("lintAclPolicy", &json!({ "name": "app", "body": { "policy": unmatched } }));
+    assert!(lint["data"]["warnings"][0].is_string(), "{lint}");
     api.server.client().retire_root();
     api.set_up("sys/approvals/config", &json!({ "approvals": 1, "require_mfa": false, "force": true }));
 
@@ -92,6 +95,52 @@ fn break_glass() {
     api.call("reviewEmergencyAccess", &step(&access, json!({ "outcome": "justified", "notes": "checked" })));
     api.call("listEmergencyAccesses", &json!({ "open": false, "own": false }));
     api.assert_all_called("break-glass");
+}
+
+#[test]
+fn approvals() {
+    let mut api = Api::start();
+    let [alice, bob] = people(&api);
+    let approver = format!(r#"{ADMIN} path "secret/data/prod/*" {{ capabilities = ["read"] }}"#);
+    api.set_up("sys/policies/acl/admin", &json!({ "policy": approver }));
+    api.post("setApprovalSettings", &json!({ "require_mfa": false, "memberships": true }));
+    assert_eq!(api.call("getApprovalSettings", &json!({}))["data"]["require_mfa"], false);
+
+    api.token.clone_from(&alice);
+    let [approved, rejected, withdrawn] = [1, 2, 3].map(|uses| {
+        let request = json!({ "uri": URI, "purpose": "test", "uses": uses, "minutes": 5, "reason": "a migration" });
+        json!({ "requestId": api.post("requestGrant", &request)["data"]["id"] })
+    });
+    api.call("withdrawRequest", &withdrawn);
+
+    api.token = bob;
+    let sha256 = api.call("getInboxRequest", &approved)["data"]["sha256"].take();
+    api.call("approveRequest", &with(&approved, &json!({ "body": { "sha256": sha256 } })));
+    api.call("rejectRequest", &with(&rejected, &json!({ "body": { "reason": "a duplicate" } })));
+    let page = api.call("listInbox", &json!({ "all": true, "kind": "access", "limit": 2 }));
+    assert!(page["data"]["next"].is_string(), "{page}");
+
+    api.token = alice;
+    assert_eq!(api.call("collectGrant", &approved)["data"]["max_uses"], 1);
+    api.assert_all_called("approvals");
+}
+
+#[test]
+fn authzen_store() {
+    let mut api = Api::start();
+    for (document, member, content) in [
+        ("policies/all", "policy", json!("permit (principal, action, resource);")),
+        ("entities/people", "entities", json!([{ "type": "user", "id": "ann" }])),
+    ] {
+        let name = json!({ "document": document });
+        api.call("writeAuthzenDocument", &with(&name, &json!({ "body": { member: content } })));
+        assert_eq!(api.call("getAuthzenDocument", &name)["data"][member], content);
+    }
+    api.post("setAuthzenProfile", &json!({ "profile": "generic" }));
+    api.call("deleteAuthzenDocument", &json!({ "document": "policies/all" }));
+    let store = json!({ "profile": "generic", "policy_version": "pv_4", "policies": [], "entities": ["people"] });
+    assert_eq!(api.call("getAuthzenStore", &json!({}))["data"], store);
+    api.assert_all_called("authzen");
 }
 
 /// The tokens of two persons with the policy [`ADMIN`].
