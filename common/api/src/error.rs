@@ -21,7 +21,7 @@ pub const GUARD_HEADER: &str = "keyward-guard";
 /// The body of an error of the native API.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Refused))]
 pub struct Problem {
     /// `urn:keyward:error:<code>`
     #[serde(rename = "type")]

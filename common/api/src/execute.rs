@@ -5,6 +5,8 @@
 
 mod answer;
 mod call;
+#[cfg(test)]
+mod schema;
 mod sign;
 
 use std::collections::BTreeMap;
@@ -178,7 +180,7 @@ pub struct Capture {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-pub(crate) struct Unparsed {
+struct Unparsed {
     #[cfg_attr(test, schema(value_type = String))]
     connector: Connector,
     #[cfg_attr(test, schema(value_type = Object))]
@@ -187,17 +189,18 @@ pub(crate) struct Unparsed {
     purpose: Option<String>,
     /// The secrets, by the name that the call uses for each.
     #[serde(default)]
+    #[cfg_attr(test, schema(required = true))]
     slots: BTreeMap<String, Slot>,
     #[serde(default)]
     response: ResponseOptions,
     capture: Option<Capture>,
-    #[cfg_attr(test, schema(minimum = 1, maximum = 60000))]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 60000, format = Int32))]
     timeout_ms: Option<u64>,
     /// Checks rights, rules and addresses, and sends nothing.
     #[serde(default)]
     dry_run: bool,
     /// Handles of grants for `use`, by slot name.
-    #[cfg_attr(test, schema(value_type = BTreeMap<String, String>))]
+    #[cfg_attr(test, schema(value_type = BTreeMap<String, crate::schemas::GrantHandle>))]
     #[serde(default)]
     grants: BTreeMap<String, Hidden>,
 }

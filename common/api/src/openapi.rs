@@ -100,6 +100,8 @@ pub(crate) fn reference(name: &str) -> Value {
 #[test]
 fn the_document_is_up_to_date() {
     let mut document = Document::default();
+    document.add_response::<crate::error::Problem>();
+    document.add_response::<crate::error::ItemError>();
     crate::routes::describe(&mut document);
     let (text, mistakes) = document.finish();
 

@@ -40,7 +40,7 @@ pub struct RequestHead {
     pub url: String,
     /// The program's headers, as pairs of name and value. The server drops those that describe a connection.
     #[serde(default, with = "fields")]
-    #[cfg_attr(test, schema(value_type = Vec<Vec<String>>))]
+    #[cfg_attr(test, schema(value_type = Vec<crate::schemas::HeaderField>))]
     pub headers: HeaderMap,
     /// The length of the body: 0 if there is none, `None` if it is not known in advance.
     pub body_bytes: Option<u64>,
@@ -74,7 +74,7 @@ pub struct ResponseHead {
     pub status: u16,
     /// Pairs of name and value. `Content-Length` is there only if it is right for the data that follows, or for `HEAD`.
     #[serde(default, with = "fields")]
-    #[cfg_attr(test, schema(value_type = Vec<Vec<String>>))]
+    #[cfg_attr(test, schema(value_type = Vec<crate::schemas::HeaderField>))]
     pub headers: HeaderMap,
 }
 

@@ -1,33 +1,28 @@
-//! Derives the schemas of the OpenAPI document from the messages. Only this test compiles the derives.
+//! The schemas that the derive cannot give, and the form in which all are published. Only tests compile this.
 
-mod composed;
+pub(crate) mod union;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use utoipa::openapi::schema::AdditionalProperties;
-use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, Ref, RefOr, Schema, SchemaFormat, Type};
-use utoipa::{OpenApi, PartialSchema, ToSchema};
+use utoipa::openapi::{ArrayBuilder, KnownFormat, ObjectBuilder, OneOfBuilder, RefOr, Schema, SchemaFormat, Type};
+use utoipa::{PartialSchema, ToSchema};
 
-use crate::execute;
-
-/// The types of their fields are included.
-#[derive(OpenApi)]
-#[openapi(components(schemas()))]
-struct Messages;
-
-/// Responses whose schemas require the fields that their default value sends, even where a client accepts fewer.
-const RESPONSES: &[fn() -> (String, Value)] = &[];
+/// Enums that are an object with exactly one member. Generators handle optional members better than a union without a tag.
+const WITH_ONE_MEMBER: &[&str] = &["HttpBody", "StepResult"];
 
 /// Parts of requests that responses repeat. Their schemas stay open, so that generated clients accept later releases.
 const ALSO_IN_RESPONSES: &[&str] = &[
+    "AwsSignature",
     "Canary",
     "EgressRule",
     "EgressTls",
     "Generator",
+    "HmacSignature",
     "Hooks",
+    "ImportSource",
     "Period",
     "PolicyChange",
     "PolicyTest",
@@ -54,6 +49,7 @@ macro_rules! text_schema {
     };
 }
 
+text_schema!(GrantHandle, "The handle of a grant.", "format": "password");
 text_schema!(HttpScheme, "The scheme of a URL.", "enum": ["http", "https"]);
 text_schema!(Decision, "A decision.", "enum": ["allow", "deny"]);
 text_schema!(PolicyLanguage, "The language of a document.", "enum": ["json", "cedar"]);
@@ -72,40 +68,27 @@ text_schema!(
     "enum": ["read", "use", "issue_lease"]
 );
 
-/// Lets a type refer to a schema in [`composed`] or in `server/src/api/rest/openapi/`.
-macro_rules! described_as {
-    ($name:ident) => {
-        pub(crate) enum $name {}
-        described_as!($name, stringify!($name));
-    };
-    ($type:ty, $name:expr) => {
-        impl PartialSchema for $type {
-            fn schema() -> RefOr<Schema> {
-                Ref::from_schema_name($name).into()
-            }
-        }
+/// The name and the value of a header.
+pub(crate) enum HeaderField {}
 
-        impl ToSchema for $type {
-            fn name() -> Cow<'static, str> {
-                $name.into()
-            }
-        }
-    };
+impl PartialSchema for HeaderField {
+    fn schema() -> RefOr<Schema> {
+        let pair = ArrayBuilder::new().items(String::schema()).min_items(Some(2)).max_items(Some(2));
+        pair.description(Some("The name and the value of a header.")).into()
+    }
 }
 
-described_as!(execute::Execute, "ExecuteRequest");
-described_as!(execute::Sign, "Signature");
+impl ToSchema for HeaderField {}
 
-/// Adds the schemas that no route declares, and opens those that responses repeat.
+/// Flattens the enums with one member, and opens the schemas that responses repeat.
 pub(crate) fn complete(mut schemas: BTreeMap<String, Value>) -> BTreeMap<String, Value> {
-    schemas.extend(RESPONSES.iter().map(|derive| derive()).chain(composed::schemas()));
-    for (name, schema) in Messages::openapi().components.unwrap().schemas {
-        let RefOr::T(schema) = schema else { continue };
-        schemas.entry(name).or_insert_with(|| as_published(json!(schema), None));
+    for name in WITH_ONE_MEMBER {
+        let schema = schemas.get_mut(*name).unwrap();
+        let variants = schema["oneOf"].as_array().unwrap().iter();
+        let members: Map<_, _> = variants.flat_map(|it| it["properties"].as_object().unwrap().clone()).collect();
+        *schema = json!({ "type": "object", "description": schema["description"], "properties": members });
     }
 
-    composed::add_unions(&mut schemas);
-    composed::add_item_bounds(&mut schemas);
     for name in ALSO_IN_RESPONSES {
         schemas.get_mut(*name).unwrap().as_object_mut().unwrap().remove("additionalProperties");
     }

@@ -16,6 +16,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::sys::openapi::DOCUMENT;
+
 /// The router, as registered with the server.
 pub static ROUTER: Router = Router {
     prefix: "/api/",
@@ -24,9 +26,6 @@ pub static ROUTER: Router = Router {
 
 static ROUTES: LazyLock<axum::Router> = LazyLock::new(|| routes(false));
 static DEVELOPMENT_ROUTES: LazyLock<axum::Router> = LazyLock::new(|| routes(true));
-
-/// The OpenAPI document. A test of `keyward-api` writes it.
-const DOCUMENT: &str = include_str!("../../../docs/reference/openapi.json");
 
 /// Declared routes with their handlers.
 struct Handlers {

@@ -29,7 +29,7 @@ impl Sign {
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = AwsSignature))]
 pub struct AwsV4 {
     /// The region, such as `eu-west-1`.
     pub region: Option<String>,
@@ -41,7 +41,7 @@ pub struct AwsV4 {
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HmacSignature))]
 pub struct Hmac {
     /// The hash function; SHA-256 by default.
     #[cfg_attr(test, schema(inline))]

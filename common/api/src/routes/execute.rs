@@ -13,16 +13,7 @@ const PATH: Parameter = Parameter::text("path", "A mount and a path in it. That 
 routes! {
     tag = "execute", "Calls with a secret that the caller does not see, and the egress rules that allow them.";
     responses = [Answer, crate::relay::ResponseHead];
-    schemas = [
-        crate::execute::Capture,
-        crate::execute::HttpCall,
-        crate::execute::LdapCall,
-        crate::execute::ResponseOptions,
-        crate::execute::Slot,
-        crate::execute::SqlCall,
-        crate::execute::SshCall,
-        crate::relay::RequestHead,
-    ];
+    schemas = [crate::relay::RequestHead];
 
     /// Makes a call with secrets.
     pub const EXECUTE: Route<WithQuery<CallQuery, Execute>, CallResult> = Route::post("execute")

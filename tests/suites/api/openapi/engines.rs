@@ -1,6 +1,7 @@
 //! Calls the operations on engines, stores, migrations and imports.
 
 use std::fs;
+use std::time::Duration;
 
 use keyward_tests::server::Server;
 use keyward_tests::suite;
@@ -37,7 +38,8 @@ fn store(api: &mut Api) {
     let step = |name: &str| with(&mount, &json!({ "body": { "step": name } }));
     assert_eq!(api.call("startMigrationStep", &step("plan"))["data"]["secrets"], 1);
     api.call("startMigrationStep", &step("copy"));
-    suite::wait_for("the copy", || (api.call("getMigration", &mount)["data"]["state"] == "copied").then_some(()));
+    let is_copied = || (api.call("getMigration", &mount)["data"]["state"] == "copied").then_some(());
+    suite::wait_for("the copy", Duration::from_secs(60), is_copied);
 }
 
 fn ssh(api: &mut Api) {
