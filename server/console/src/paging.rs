@@ -1,9 +1,9 @@
 //! Lists of the native API, whose pages can be short or empty although another follows.
 
+use keyward_api::route::Call;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 
 /// Rows on one page of rotations, grants, leases or requests.
@@ -18,31 +18,19 @@ pub(crate) struct Rows<T> {
     pub(crate) next: Option<String>,
 }
 
-/// Fills a page from the array `member` of the responses to `call`, starting at the cursor `after`.
-pub(crate) async fn fill<T: DeserializeOwned>(
+/// Fills a page that starts at the cursor `after`. `call` gets the `after` and the `limit` of a query, and `split` returns
+/// the rows and the `next` of a response.
+pub(crate) async fn fill<Out: DeserializeOwned, T>(
     context: &Context,
-    call: impl Fn() -> Call,
-    member: &str,
     after: &str,
+    call: impl Fn(Option<String>, Option<usize>) -> Call<Out>,
+    mut split: impl FnMut(Out) -> (Vec<T>, Option<String>),
 ) -> Result<Rows<T>, Failure> {
-    fill_and_inspect(context, call, member, after, |_| ()).await
-}
-
-/// Like [`fill`], and shows each response to `inspect`.
-pub(crate) async fn fill_and_inspect<T: DeserializeOwned>(
-    context: &Context,
-    call: impl Fn() -> Call,
-    member: &str,
-    after: &str,
-    mut inspect: impl FnMut(&Value),
-) -> Result<Rows<T>, Failure> {
-    let mut page = Rows { rows: Vec::new(), next: None };
+    let mut page = Rows { rows: Vec::new(), next: (!after.is_empty()).then(|| after.to_owned()) };
     for _ in 0..CALLS_MAX {
-        let after = page.next.as_deref().unwrap_or(after);
-        let body = context.send(call().query("limit", ROWS_MAX - page.rows.len()).query("after", after)).await?;
-        inspect(&body);
-        page.rows.extend(keyward_api::parse::<Vec<T>>(&body[member])?);
-        page.next = body["next"].as_str().map(str::to_owned);
+        let (rows, next) = split(context.call(call(page.next.take(), Some(ROWS_MAX - page.rows.len()))).await?);
+        page.rows.extend(rows);
+        page.next = next;
         if page.next.is_none() || page.rows.len() >= ROWS_MAX {
             break;
         }

@@ -5,8 +5,8 @@ mod grants;
 
 use askama::Template;
 use keyward_api::error::Warning;
-use keyward_api::leases::Lease;
-use serde::Deserialize;
+use keyward_api::leases::{Lease, LeaseQuery, QueuedLease, RevocationCount, RevocationQueue};
+use keyward_api::routes::leases::{LIST_LEASES, REVOKE_LEASE};
 use serde_json::json;
 
 use crate::call::{Call, Failure};
@@ -47,19 +47,9 @@ struct OwnLeases {
 #[derive(Template)]
 #[template(path = "leases/queue.html")]
 struct Queue {
-    rows: Vec<Queued>,
+    rows: Vec<QueuedLease>,
     total: u64,
     warnings: Vec<String>,
-}
-
-/// A lease that has ended, and whose credential still exists.
-#[derive(Deserialize)]
-struct Queued {
-    lease_id: String,
-    ended: String,
-    attempts: u64,
-    error: String,
-    next_try: Option<String>,
 }
 
 async fn page(context: &Context) -> Outcome {
@@ -83,20 +73,23 @@ async fn page(context: &Context) -> Outcome {
 }
 
 async fn own(context: &Context) -> Outcome {
-    let Rows { rows, next } = paging::fill(context, || Call::get("leases"), "leases", context.param("after")).await?;
+    let call = |after, limit| LIST_LEASES.with(&LeaseQuery { after, limit, prefix: None });
+    let Rows { rows, next } =
+        paging::fill(context, context.param("after"), call, |page| (page.leases, page.next)).await?;
     Reply::fragment(&OwnLeases { rows, next: next.map(|after| Link::to("leases").with("own_after", after)) })
 }
 
 async fn queue(context: &Context) -> Outcome {
     let body = context.send(Call::get("sys/leases").query("type", "revoking").query("limit", ROWS_MAX)).await?;
-    let rows: Vec<Queued> = keyward_api::parse(&body["data"]["leases"])?;
+    let rows = keyward_api::parse::<RevocationQueue>(&body["data"])?.leases;
     let mut warnings = keyward_api::parse::<Option<Vec<String>>>(&body["warnings"])?.unwrap_or_default();
     warnings.retain(|warning| !Warning::LeasesCut.matches(warning));
     let mut total = rows.len() as u64;
     if rows.len() == ROWS_MAX
-        && let Ok(count) = context.send(Call::get("sys/leases/count").query("type", "revoking")).await
+        && let Ok(count) =
+            context.data::<RevocationCount>(Call::get("sys/leases/count").query("type", "revoking")).await
     {
-        total = count["data"]["lease_count"].as_u64().unwrap_or(total);
+        total = count.lease_count;
     }
     Reply::fragment(&Queue { rows, total, warnings })
 }
@@ -107,8 +100,29 @@ async fn revoke(context: &Context) -> Outcome {
         return Err(Failure::invalid("Name a lease or a folder of leases."));
     }
 
-    let (call, mut notice) = match context.param("how") {
-        "own" => (Call::post("leases").segment(id).path("revoke"), "The lease is revoked, and its account is gone."),
+    let (warnings, notice) = match context.param("how") {
+        "own" => revoke_own(context, id).await?,
+        how => revoke_by_path(context, id, how).await?,
+    };
+    let notice =
+        warnings.first().map_or_else(|| notice.to_owned(), |warning| format!("The lease has ended, but {warning}."));
+    Ok(Reply::done(Link::to("leases").with("prefix", context.param("prefix")), notice))
+}
+
+/// Returns the warnings, and the notice for the case that there are none.
+async fn revoke_own(context: &Context, id: &str) -> Result<(Vec<String>, &'static str), Failure> {
+    let lease = context.call(REVOKE_LEASE.at([id], &())).await?;
+    let notice = if lease.is_revoked() {
+        "The lease is revoked, and its account is gone."
+    } else {
+        "The lease has ended, but its account still exists. The server keeps trying to remove it."
+    };
+    Ok((lease.warnings.unwrap_or_default(), notice))
+}
+
+/// Like [`revoke_own`], on Vault's paths.
+async fn revoke_by_path(context: &Context, id: &str, how: &str) -> Result<(Vec<String>, &'static str), Failure> {
+    let (call, notice) = match how {
         "prefix" => (
             Call::post("sys/leases/revoke-prefix").path(id).body(json!({ "sync": true })),
             "The leases of the folder are revoked.",
@@ -120,12 +134,5 @@ async fn revoke(context: &Context) -> Outcome {
         _ => (Call::post("sys/leases/revoke").body(json!({ "lease_id": id, "sync": true })), "The lease is revoked."),
     };
     let response = context.send(call).await?;
-    if response["state"] == "revoking" {
-        notice = "The lease has ended, but its account still exists. The server keeps trying to remove it.";
-    }
-
-    let notice = response["warnings"][0]
-        .as_str()
-        .map_or_else(|| notice.to_owned(), |warning| format!("The lease has ended, but {warning}."));
-    Ok(Reply::done(Link::to("leases").with("prefix", context.param("prefix")), notice))
+    Ok((keyward_api::parse::<Option<Vec<String>>>(&response["warnings"])?.unwrap_or_default(), notice))
 }

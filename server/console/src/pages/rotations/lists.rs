@@ -3,14 +3,14 @@
 //! `page` has only a card with a link for each list. The browser loads each of them from `fragment`.
 
 use askama::Template;
-use keyward_api::rotations::Rotation;
-use keyward_api::schedules::{Deadline, Schedule, Settings};
+use keyward_api::rotations::{Rotation, RotationQuery, State};
+use keyward_api::routes::rotations as routes;
+use keyward_api::schedules::{Deadline, OverduePage, OverdueQuery, Schedule, ScheduleQuery, Settings};
 use keyward_model::OrderBy as _;
 use keyward_model::secret_uri;
-use serde_json::Value;
 
 use super::progress;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::browse::link_to;
 use crate::paging::{self, Rows};
@@ -102,41 +102,54 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
     match show {
         "overdue" => {
             let prefix = folder_uri(path)?;
-            let call = || Call::get("rotations/overdue").query("prefix", &prefix).query("quick", true);
+            let call = |after, limit| {
+                routes::LIST_OVERDUE.with(&OverdueQuery {
+                    prefix: prefix.clone(),
+                    after,
+                    limit,
+                    owner: None,
+                    quick: true,
+                })
+            };
+            let mut checked = 0;
             let mut survey_age_s = None::<u64>;
             let mut gaps = Vec::new();
-            let inspect = |body: &Value| {
-                survey_age_s = survey_age_s.or(body["survey_age_s"].as_u64());
-                gaps.extend(body["gaps"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned));
+            let split = |page: OverduePage| {
+                checked += page.checked;
+                survey_age_s = survey_age_s.or(page.survey_age_s);
+                gaps.extend(page.gaps);
+                (page.overdue, page.next)
             };
-            let Rows::<Deadline> { mut rows, next } =
-                paging::fill_and_inspect(context, call, "overdue", after, inspect).await?;
+            let Rows { mut rows, next } = paging::fill(context, after, call, split).await?;
             let survey_note = survey_age_s.map(super::survey_note);
 
             rows.order_by(|a, b| a.deadline.cmp(&b.deadline));
-            let is_unchecked = rows.is_empty()
-                && next.is_none()
-                && after.is_empty()
-                && !path.is_empty()
-                && context.send(call()).await?["checked"] == 0;
+            let is_unchecked =
+                rows.is_empty() && next.is_none() && after.is_empty() && !path.is_empty() && checked == 0;
             let offers = may_rotate(context, &rows).await;
             Reply::fragment(&Overdue { rows, offers, is_unchecked, gaps, survey_note, next: next.map(link) })
         }
         "schedules" => {
             let prefix = folder_uri(path)?;
-            let call = || Call::get("rotations/schedules").query("prefix", &prefix);
-            let Rows::<Schedule> { mut rows, next } = paging::fill(context, call, "schedules", after).await?;
+            let call =
+                |after, limit| routes::LIST_SCHEDULES.with(&ScheduleQuery { prefix: prefix.clone(), after, limit });
+            let Rows { mut rows, next } =
+                paging::fill(context, after, call, |page| (page.schedules, page.next)).await?;
             rows.order_by(|a, b| a.path.cmp(&b.path));
             Reply::fragment(&Schedules { path, is_continued: !after.is_empty(), rows, next: next.map(link) })
         }
         _ => {
-            let (filter, value) = match show {
-                "running" => ("active", "true"),
-                "failed" => ("state", "failed"),
-                _ => ("state", ""),
+            let call = |after, limit| {
+                routes::LIST_ROTATIONS.with(&RotationQuery {
+                    after,
+                    limit,
+                    prefix: None,
+                    path: (!path.is_empty()).then(|| path.to_owned()),
+                    state: Vec::from_iter((show == "failed").then_some(State::Failed)),
+                    active: (show == "running").then_some(true),
+                })
             };
-            let call = || Call::get("rotations").query("path", path).query(filter, value);
-            let Rows { rows, next } = paging::fill(context, call, "rotations", after).await?;
+            let Rows { rows, next } = paging::fill(context, after, call, |page| (page.rotations, page.next)).await?;
             Reply::fragment(&Rotations { show, path, rows, next: next.map(link) })
         }
     }
@@ -160,14 +173,14 @@ async fn may_rotate(context: &Context, rows: &[Deadline]) -> Vec<bool> {
     context.permits_each(&wanted).await.chunks(3).map(|held| held != [true, false, false]).collect()
 }
 
-/// The URI of a mount or folder; empty for none.
-fn folder_uri(path: &str) -> Result<String, Failure> {
+/// The URI of a mount or folder; `None` for an empty path.
+fn folder_uri(path: &str) -> Result<Option<String>, Failure> {
     let uri = match path.split_once('/') {
-        _ if path.is_empty() => Some(String::new()),
+        _ if path.is_empty() => return Ok(None),
         Some((mount, folder)) => secret_uri::kv2(mount, &format!("{folder}/")),
         None => secret_uri::check_mount(path).ok().map(|()| format!("keyward+kv2://{path}/")),
     };
-    uri.ok_or_else(|| Failure::invalid("Name a mount or a folder, such as secret/prod."))
+    uri.map(Some).ok_or_else(|| Failure::invalid("Name a mount or a folder, such as secret/prod."))
 }
 
 /// The page of a secret, a folder or a static role.
@@ -215,8 +228,9 @@ mod tests {
 
     #[test]
     fn mounts_and_folders_become_prefixes() {
-        let uris = ["", "secret", "secret/a b", "No Mount"].map(|path| folder_uri(path).ok());
-        let expected = [Some(""), Some("keyward+kv2://secret/"), Some("keyward+kv2://secret/a%20b/"), None];
+        let uris = ["", "secret", "secret/a b"].map(|path| folder_uri(path).ok().unwrap());
+        let expected = [None, Some("keyward+kv2://secret/"), Some("keyward+kv2://secret/a%20b/")];
         assert_eq!(uris.each_ref().map(Option::as_deref), expected);
+        assert!(folder_uri("No Mount").is_err());
     }
 }
