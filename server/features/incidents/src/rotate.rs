@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_api::incidents::{Kind, NOT_ROTATED, Variable};
 use keyward_api::rotations::StartRequest;
+use keyward_api::routes::rotations::START_ROTATION;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_notifications::Notification;
 use keyward_rotation::start::OVERLAP_SAFE_S;
 use keyward_rotation::{Rotation, State, rows, schedules, target};
-use serde_json::json;
 
 use crate::credentials::Place;
 use crate::record::Record;
@@ -90,7 +90,7 @@ pub(crate) async fn start(
         };
         has_any = true;
 
-        let body = json!(StartRequest {
+        let call = START_ROTATION.with(&StartRequest {
             path: Some(variable.path.clone()),
             overlap_seconds: Some(overlap_s.unwrap_or(usual_s).max(least_s)),
             auto_promote: Some(true),
@@ -101,7 +101,7 @@ pub(crate) async fn start(
             hooks: request.hooks,
             ..StartRequest::default()
         });
-        if let Err(refusal) = run.post(&record.summary.id, "rotations", &body).await {
+        if let Err(refusal) = run.caller.call(worker, &call, &record.summary.id).await {
             warnings.push(format!("{variable} {NOT_ROTATED}: {}", cause(&refusal)?));
         }
     }

@@ -2,38 +2,33 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use keyward_api::incidents::{Incident, Row, RowKind, named};
+use keyward_api::Hidden;
+use keyward_api::incidents::{Incident, Open, Row, RowKind, named};
 use keyward_api::reports::Summary;
+use keyward_api::route::Call;
+use keyward_api::routes::incidents::{GET_INCIDENT, PLAN_INCIDENT};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_policy::Operation;
-use serde_json::{Value, json};
 
 use super::Found;
 
-const PLAN_PATH: &str = "sys/incidents/plan";
+const PLAN_PATH: &str = PLAN_INCIDENT.declaration.path;
 
 /// `None` if the caller may not plan an incident, or the name is only one in the read counts.
 pub(super) async fn plan(context: &Context<'_>, principal: &str) -> Result<Option<Incident>, Refusal> {
-    ask(context, Operation::Update, PLAN_PATH, &json!({ "principal": principal })).await
+    let request = Open { principal: Some(Hidden::new(principal)), ..Open::default() };
+    ask(context, Operation::Update, &PLAN_INCIDENT.with(&request)).await
 }
 
-async fn ask(
-    context: &Context<'_>,
-    operation: Operation,
-    path: &str,
-    body: &Value,
-) -> Result<Option<Incident>, Refusal> {
-    if !context.rights()?.allows(operation, path) {
+async fn ask(context: &Context<'_>, operation: Operation, call: &Call<Incident>) -> Result<Option<Incident>, Refusal> {
+    if !context.rights()?.allows(operation, &call.request.path()) {
         return Ok(None);
     }
 
-    let caller = Delegate::of(context)?;
-    let method = if matches!(operation, Operation::Read) { "GET" } else { "POST" };
-    let method = method.parse().map_err(|_| Refusal::internal("a method is misspelt"))?;
-    match caller.send(context.worker, (method, path), body, "").await {
-        Ok((_, response)) => Ok(Some(keyward_api::parse(&response["data"])?)),
+    match Delegate::of(context)?.call(context.worker, call, "").await {
+        Ok((_, incident)) => Ok(Some(incident)),
         Err(refusal) if refusal.problem().status < 500 => Ok(None),
         Err(refusal) => Err(refusal),
     }
@@ -67,7 +62,7 @@ pub(super) async fn add(context: &Context<'_>, plan: Incident, summary: &mut Sum
     let mut rows = plan.rows;
     if let Some(id) = plan.blocked_by {
         summary.notes.push(format!("the principal is blocked: see `keyward incident status {id}`"));
-        if let Some(incident) = ask(context, Operation::Read, &format!("sys/incidents/{id}"), &Value::Null).await? {
+        if let Some(incident) = ask(context, Operation::Read, &GET_INCIDENT.at([&id], &())).await? {
             // A closed incident no longer looks for copies, and the plan has its answers about the values.
             let is_closed = incident.summary.closed_at.is_some();
             let is_from_plan = |row: &Row| is_closed && matches!(row.kind, RowKind::Credential | RowKind::Gap);
