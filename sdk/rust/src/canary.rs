@@ -1,11 +1,12 @@
 //! Trials of the version that a rotation is about to promote.
 
 use keyward_api::error::Code;
+use keyward_api::rotations::{LATEST, ReportStep};
+use keyward_api::routes::rotations::REPORT_CANARY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
-use serde_json::json;
 
 use crate::reads::read_request;
 use crate::reference::Reference;
@@ -65,9 +66,14 @@ impl Client {
     }
 
     async fn report_probe(&self, reference: &Reference, has_passed: bool) -> Result<Canary> {
-        let body = json!({ "uri": &*reference.secret, "ok": u8::from(has_passed), "errors": u8::from(!has_passed) });
-        let body = self.shared().with_purpose(body);
-        let request = Request::post("rotations/latest/report", &body)?.with_key();
+        let report = ReportStep {
+            uri: Some(String::from(&*reference.secret)),
+            purpose: self.shared().settings.purpose.clone(),
+            ok: Some(has_passed.into()),
+            errors: Some((!has_passed).into()),
+            ..ReportStep::default()
+        };
+        let request = Request::to_route(&REPORT_CANARY.at([LATEST], &report))?.with_key();
         match self.write::<BTreeMap<String, IgnoredAny>>(None, request).await {
             Err(error) if error.has_code(Code::ROTATION_NOT_FOUND) || error.has_code(Code::ROTATION_STATE_CONFLICT) => {
                 Ok(Canary::None)

@@ -5,9 +5,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use keyward_api::leases::{self as api, IssueRequest, IssuedLease, RenewRequest, RevokedLease};
+use keyward_api::routes::leases::{ISSUE_LEASE, RENEW_LEASE, REVOKE_LEASE};
 use keyward_model::{OsEntropy, Timestamp};
-use serde::Deserialize;
-use serde_json::{Map, json};
+use serde::Deserialize as _;
 use tokio::task::JoinSet;
 
 use crate::cache::REFRESH_WAIT_MAX;
@@ -79,26 +80,12 @@ impl Account {
     }
 }
 
-/// The response to the issue or the renewal of a lease.
-#[derive(Deserialize)]
-struct Terms<D> {
-    lease_id: String,
-    ttl_seconds: u64,
-    renewable: bool,
-    expires_at: Option<String>,
-    max_expires_at: Option<String>,
-    data: D,
-}
+/// The terms of a lease after its issue or renewal.
+struct Terms(api::Lease);
 
-#[derive(Deserialize)]
-struct Revoked {
-    #[serde(rename = "state")]
-    _state: String,
-}
-
-impl<D> Terms<D> {
+impl Terms {
     fn ttl(&self) -> Duration {
-        Duration::from_secs(self.ttl_seconds)
+        Duration::from_secs(self.0.ttl_seconds)
     }
 
     fn due(&self, sent: Moment) -> Deadline {
@@ -106,9 +93,8 @@ impl<D> Terms<D> {
     }
 
     fn can_be_extended(&self) -> bool {
-        let time = |text: Option<&str>| text.and_then(Timestamp::parse_expiry);
-        let ends = time(self.expires_at.as_deref()).zip(time(self.max_expires_at.as_deref()));
-        self.renewable && ends.is_none_or(|(end, latest)| end.plus_seconds(1) < latest)
+        let ends = Timestamp::parse_expiry(&self.0.expires_at).zip(Timestamp::parse_expiry(&self.0.max_expires_at));
+        self.0.renewable && ends.is_none_or(|(end, latest)| end.plus_seconds(1) < latest)
     }
 }
 
@@ -295,25 +281,30 @@ impl Shared {
             }
 
             for _ in 0..ISSUES_MAX {
-                let request = Request::post("leases", &self.with_purpose(json!({ "uri": managed.uri })))?;
-                let (Reply { body: terms, sent }, holder) = Box::pin(self.issue::<Terms<Credentials>>(request)).await?;
+                let purpose = self.settings.purpose.clone();
+                let body = IssueRequest { uri: managed.uri.clone(), purpose, ttl_seconds: None };
+                let request = Request::to_route(&ISSUE_LEASE.with(&body))?;
+                let (Reply { body: issued, sent }, holder) = Box::pin(self.issue::<IssuedLease>(request)).await?;
+                let terms = Terms(issued.lease);
 
                 // The server's term began after the request was sent, so this end is never too late.
                 let end = sent.moment.after(terms.ttl());
                 let can_be_extended = terms.can_be_extended();
                 let mut state = lock(&managed.state);
-                if state.revoked.contains(&terms.lease_id) {
+                if state.revoked.contains(&terms.0.lease_id) {
                     continue;
                 }
                 state.due = terms.due(sent.moment);
 
                 let ttl = terms.ttl();
-                let mut credentials = terms.data;
+                // The parser's message is dropped, because it can quote a value.
+                let mut credentials = Credentials::deserialize(issued.data.expose())
+                    .map_err(|_| Error::configuration("the role's accounts have no `username` and `password`"))?;
 
                 // The account ends with its token, so the token's TTL limits it too.
                 credentials.term = Some(ttl.min(holder.ttl().unwrap_or(ttl)));
                 let doubted = Arc::default();
-                let account = Account { id: terms.lease_id, credentials, holder, end, can_be_extended, ttl, doubted };
+                let account = Account { id: terms.0.lease_id, credentials, holder, end, can_be_extended, ttl, doubted };
                 return Ok(state.account.insert(account).credentials.clone());
             }
 
@@ -356,14 +347,15 @@ impl Shared {
     }
 
     async fn renew_account(&self, managed: &Managed, id: &str) -> Result<()> {
-        let request = Request::post(format!("leases/{id}/renew"), &Map::new())?;
-        let result = self.call_until::<Terms<Option<Credentials>>>(&request, Instant::now()).await;
+        let request = Request::to_route(&RENEW_LEASE.at([id], &RenewRequest::default()))?;
+        let result = self.call_until::<api::Lease>(&request, Instant::now()).await;
         let mut state = lock(&managed.state);
 
         // The account may have been revoked or replaced during the request.
         let Some(account) = state.account.as_mut().filter(|account| account.id == id) else { return Ok(()) };
         match result {
-            Ok((Reply { body: terms, sent }, _)) => {
+            Ok((Reply { body, sent }, _)) => {
+                let terms = Terms(body);
                 (account.end, account.can_be_extended) = (sent.moment.after(terms.ttl()), terms.can_be_extended());
                 // The last term can be short, and connections need time to leave the account.
                 let replacement = sent.moment.after(terms.ttl().saturating_sub(account.ttl / 3));
@@ -382,7 +374,8 @@ impl Shared {
         let _turn = managed.turn.wait().await;
         let id = lock(&managed.state).account.as_ref().map(|account| account.id.clone());
         let Some(id) = id else { return Ok(()) };
-        match self.call::<Revoked>(&Request::post(format!("leases/{id}/revoke"), &Map::new())?).await {
+        let request = Request::to_route(&REVOKE_LEASE.at([&id], &()))?;
+        match self.call::<RevokedLease>(&request).await {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => lock(&managed.state).account = None,
         }

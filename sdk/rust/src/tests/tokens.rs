@@ -21,7 +21,8 @@ fn approle(server: &Server) -> Client {
 
 fn terms(number: u32, ends: &str) -> Value {
     json!({
-        "lease_id": format!("ls_{number}"), "ttl_seconds": 90, "renewable": true,
+        "lease_id": format!("ls_{number}"), "ttl_seconds": 90, "renewable": true, "state": "active",
+        "vault_lease_id": "database/creds/app/1", "decision_id": "dec_1", "issued_at": "2027-01-01T10:00:00Z",
         "expires_at": format!("2027-01-01T{ends}:00Z"), "max_expires_at": "2027-01-01T12:00:00Z",
         "data": { "username": format!("user{number}"), "password": "hunter2" },
     })
@@ -125,7 +126,7 @@ fn a_lease_is_renewed_then_replaced_and_revoked_on_close() {
     wait_until(|| lease.credentials().unwrap().username() == "user2");
     assert!(!format!("{lease:?} {:?}", lease.credentials()).contains("hunter"));
     let closing = spawn(&client, |client| client.close());
-    server.expect("leases/ls_2/revoke").respond(&json!({ "state": "revoked" }));
+    server.expect("leases/ls_2/revoke").respond(&json!({ "lease_id": "ls_2", "state": "revoked" }));
     closing.join().unwrap();
     assert!(lease.credentials().is_err() && lease.close().is_ok());
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use keyward_api::route::Call;
 use keyward_model::{Id, OsEntropy, SecretBytes};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderValue};
@@ -57,6 +58,12 @@ impl Request {
         let mut json = SecretBytes::new(Vec::new());
         serde_json::to_writer(&mut json, body).map_err(invalid)?;
         Ok(Self { body: Some(Bytes::from_owner(Wiped(json))), ..Self::new(Method::POST, path) })
+    }
+
+    /// A request to one of Keyward's own routes that has a body and no query.
+    pub(crate) fn to_route<Out>(call: &Call<Out>) -> Result<Self> {
+        let request = &call.request;
+        Ok(Self { method: request.route.method.http(), ..Self::post(request.path(), &request.body)? })
     }
 
     /// Gives the request a new `Idempotency-Key`.

@@ -46,6 +46,8 @@ fn renewal_and_revocation(world: &World, database: &Database) {
     let renewal = world.proxy.seen("leases/ls_").remove(0).path;
     let late = json!({
         "lease_id": renewal.split('/').nth(1), "uri": "keyward+db://database/renewed", "ttl_seconds": 600,
+        "vault_lease_id": "database/creds/renewed/1", "state": "active", "decision_id": "dec_1",
+        "issued_at": "2000-01-01T00:00:00Z", "max_expires_at": "2200-01-01T00:00:00Z",
         "expires_at": "2100-01-01T00:00:00Z", "renewable": true, "data": { "username": "dropped", "password": MARKER },
     })
     .to_string();
@@ -113,8 +115,10 @@ fn short_last_term(world: &World) {
     let mut app = world.app(patient());
     let first = lease(&mut app, "renewed");
     let end = "2100-01-01T00:00:00Z";
-    let term =
-        json!({ "lease_id": "ls_1", "ttl_seconds": 200, "expires_at": end, "max_expires_at": end, "renewable": true });
+    let term = json!({
+        "lease_id": "ls_1", "vault_lease_id": "database/creds/renewed/1", "state": "active", "ttl_seconds": 200,
+        "issued_at": "2000-01-01T00:00:00Z", "expires_at": end, "max_expires_at": end, "renewable": true,
+    });
     world.proxy.always("/renew", Fault::Answer(response("200 OK", "application/json", &term.to_string())));
     app.advance(400);
     await_other(&mut app, &first);
