@@ -15,6 +15,18 @@ pub(crate) fn kv() -> Responder {
     Responder::start().on(MOUNTS, 200, preflight("secret/", "2"))
 }
 
+/// The response of `sys/cluster/members` with these fields. The members have no faults.
+fn cluster(mut data: Value) -> Value {
+    for member in data["members"].as_array_mut().unwrap() {
+        member["leader"] = json!(member["leader"] == true);
+        for list in ["conditions", "lacking_settings", "looser_settings", "unmet_duties"] {
+            member[list] = json!([]);
+        }
+    }
+    data.as_object_mut().unwrap().entry("formats").or_insert(json!({"in_use": 1, "known_by_all": 1}));
+    envelope(&data)
+}
+
 fn version(number: u64) -> Value {
     json!({"created_time": "2026-11-25T12:00:00Z", "custom_metadata": null, "deletion_time": "", "destroyed": false, "version": number})
 }
@@ -177,7 +189,7 @@ fn wrap_ttl_applies_only_to_the_main_request() {
         .on("GET /v1/auth/token/lookup-self", 200, envelope(&json!({"policies": ["root"]})))
         .on("GET /v1/sys/seal-status", 200, json!({"sealed": false}))
         .on("GET /v1/sys/leader", 200, json!({"ha_enabled": false}))
-        .on("GET /v1/sys/cluster/members", 200, envelope(&json!({"members": []})))
+        .on("GET /v1/sys/cluster/members", 200, cluster(json!({"members": []})))
         .on("GET /v1/sys/key-status", 200, envelope(&json!({"term": 1})))
         .on("GET /v1/sys/audit-heads", 200, envelope(&json!({"heads": [{"stream": "n-1", "seq": 1, "hash": "", "key": "", "taken": "", "checkpoint": "{}"}]})));
     let ttl = [("KEYWARD_TOKEN", "test-token"), ("KEYWARD_WRAP_TTL", "60s")];
@@ -512,14 +524,16 @@ fn cluster_membership_commands() {
         json!({"id": id, "raft_id": "1", "name": id, "role": "voter", "leader": leader, "lag": 0,
             "last_heard_ms": null, "node_address": "h:1", "api_address": "u", "certificate_until": "soon"})
     };
-    let members =
-        json!({"members": [member("one", true), member("two", false)], "leader": "1", "term": 17, "can_be_lost": 0});
+    let members = cluster(
+        json!({"members": [member("one", true), member("two", false)], "leader": "1", "term": 17, "can_be_lost": 0}),
+    );
     let server = Responder::start()
         .on("GET /v1/sys/seal-status", 200, json!({"type": "keyfile", "initialized": true, "sealed": false}))
         .on("GET /v1/sys/leader", 200, json!({"ha_enabled": true, "is_self": true}))
-        .on("GET /v1/sys/cluster/members", 200, envelope(&members))
+        .on("GET /v1/sys/cluster/members", 200, members.clone())
         .on("POST /v1/sys/cluster/join-token", 200, {
-            let mut made = envelope(&json!({"join_token": "kwj1.x", "expires": "soon", "name": null}));
+            let mut made = envelope(&json!({"join_token": "kwj1.x", "expires": "soon", "name": null, "ttl": 300,
+                "addresses": ["h:1"], "replica": false}));
             made["warnings"] = json!(["only on this machine"]);
             made
         })
@@ -538,7 +552,7 @@ fn cluster_membership_commands() {
     let out = server.run(&["operator", "members"], "").expect(0).out;
     assert!(out.lines().any(|line| line.starts_with("one") && line.contains('*')), "{out}");
     let out = server.run(&["operator", "members", "-format=json"], "").expect(0).out;
-    assert_eq!(serde_json::from_str::<Value>(&out).unwrap(), members);
+    assert_eq!(serde_json::from_str::<Value>(&out).unwrap(), members["data"]);
     let out = server.run(&["status"], "").expect(0).out;
     assert!(out.contains("Sealed") && out.lines().any(|line| line.starts_with("two")), "{out}");
     let has = |label: &str, value: &str| {
@@ -559,7 +573,7 @@ fn status_reports_missing_leader() {
     let server = Responder::start()
         .on("GET /v1/sys/seal-status", 200, json!({"type": "shamir", "initialized": true, "sealed": false}))
         .on("GET /v1/sys/leader", 200, json!({"ha_enabled": true, "is_self": false, "leader_address": ""}))
-        .on("GET /v1/sys/cluster/members", 200, envelope(&members));
+        .on("GET /v1/sys/cluster/members", 200, cluster(members));
     for command in [&["status"][..], &["operator", "members"]] {
         let run = server.run(command, "").expect(0);
         assert!(run.err.contains("no node leads") && run.err.contains("sealed"), "{}", run.err);
@@ -728,7 +742,7 @@ fn closed_stdout_is_not_an_error() {
 #[test]
 fn formats_are_shown_and_switched() {
     let data = |in_use| {
-        envelope(&json!({
+        cluster(json!({
             "leader": "1",
             "formats": {"in_use": in_use, "known_by_all": 2},
             "members": [{"name": "one", "version": "0.1.0", "format": 2}, {"name": "two", "version": null, "format": 2}],

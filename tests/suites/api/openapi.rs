@@ -4,6 +4,7 @@ mod audit;
 mod client;
 mod credentials;
 mod engines;
+mod operations;
 mod reviews;
 mod routes;
 mod schema;
@@ -20,8 +21,10 @@ use serde_json::Value;
 const TESTED_TAGS: &[&str] = &[
     "",
     "audit",
+    "backups",
     "break-glass",
     "bulk",
+    "cluster",
     "engines",
     "events",
     "execute",
