@@ -4,6 +4,7 @@ mod audit;
 mod client;
 mod credentials;
 mod engines;
+mod lifecycle;
 mod operations;
 mod reviews;
 mod routes;
@@ -29,7 +30,10 @@ const TESTED_TAGS: &[&str] = &[
     "events",
     "execute",
     "grants",
+    "hooks",
+    "incidents",
     "leases",
+    "notifications",
     "policies",
     "reports",
     "rotations",

@@ -34,6 +34,8 @@ pub(crate) enum Setup {
     VersionDisabled,
     /// As [`Setup::Plain`], with egress rules of its own, which the state includes.
     EgressRules,
+    /// As [`Setup::Plain`], with a schedule of its own, which the state includes.
+    Scheduled,
     /// As [`Setup::Plain`]. Here and below, the state includes that of the newest rotation.
     Rotatable,
     /// Version 3 is the canary of a rotation.
@@ -106,6 +108,7 @@ fn prepare(root: &Root<'_>, target: &Target, setup: Setup) {
             root.mark_egress_only(target);
         }
         Setup::EgressRules => root.allow_egress(target),
+        Setup::Scheduled => drop(root.post("rotations/schedule", &json!({ "uri": target.uri(), "max_age": "7d" }))),
         Setup::Native => root.set_alias(target, "stable", 2),
         Setup::VersionDisabled => drop(root.post(&format!("secrets/{}/versions/1/disable", target.id), &json!({}))),
     }
@@ -139,12 +142,14 @@ fn read_state(root: &Root<'_>, target: &Target, setup: Setup) -> State {
         let mut found = root.get(&format!("sys/egress/{}/{}", target.mount.name, target.path));
         state.insert("egress".to_owned(), found["data"]["own"]["rules"].take());
     }
+    if matches!(setup, Setup::Scheduled | Setup::Native | Setup::VersionDisabled) {
+        let mut found = root.run(&Request::get("rotations/schedule").query("uri", &target.uri())).json();
+        state.insert("schedule".to_owned(), found["schedule"].take());
+    }
     if matches!(setup, Setup::Native | Setup::VersionDisabled) {
         let secret = root.get(&format!("secrets/{}", target.id));
         let attributes = json!([secret["ownerTeam"], secret["classification"], secret["egressOnly"]]);
         state.insert("attributes".to_owned(), attributes);
-        let mut found = root.run(&Request::get("rotations/schedule").query("uri", &target.uri())).json();
-        state.insert("schedule".to_owned(), found["schedule"].take());
         state.insert("aliases".to_owned(), root.get(&target.kv("aliases"))["data"]["aliases"].take());
         let versions = root.get(&format!("secrets/{}/versions", target.id));
         let statuses = versions["versions"].as_array().unwrap().iter().map(|version| version["status"].clone());

@@ -16,7 +16,8 @@ pub(super) fn routes() -> Vec<Route> {
     let by_uri = |secret: &Target, _: &Target| {
         Request::new("PUT", "rotations/schedule").json(&json!({ "uri": secret.uri(), "max_age": "7d" }))
     };
-    // The record of a caller who is rejected before the handler has no secret of a query, so reads state no action.
+    // The record of a caller who is rejected before the handler has no secret of a query, so these state no action.
+    let remove = |secret: &Target, _: &Target| Request::new("DELETE", "rotations/schedule").query("uri", &secret.uri());
     let show = |secret: &Target, _: &Target| Request::get("rotations/schedule").query("uri", &secret.uri());
     let list = |path: &'static str| {
         let request = move |folder: &Target, _: &Target| Request::get(path).query("prefix", &folder.uri());
@@ -25,19 +26,20 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(format!("GET {path}"), OWN_KV2, "", request, Check::List(listing))
     };
     vec![
-        Route::new("native PUT <id>/schedule", OWN_KV2, "administer", by_id, set()),
-        Route::new("PUT rotations/schedule", OWN_KV2, "administer", by_uri, set()),
+        Route::new("native PUT <id>/schedule", OWN_KV2, "administer", by_id, changed(Setup::Native)),
+        Route::new("PUT rotations/schedule", OWN_KV2, "administer", by_uri, changed(Setup::Native)),
+        Route::new("DELETE rotations/schedule", OWN_KV2, "", remove, changed(Setup::Scheduled)),
         Route::new("GET rotations/schedule", OWN_KV2, "", show, Check::Read(Box::new(shown), Steps::None)),
         list("rotations/schedules"),
         list("rotations/overdue"),
     ]
 }
 
-fn set() -> Check {
+fn changed(setup: Setup) -> Check {
     let verdict = |oracle: &Oracle<'_>, secret: &Target, _: &Target| {
         oracle.by_policy(secret, ("metadata", "update"), "administer", Selector::Current)
     };
-    Check::Write(Write { setup: Setup::Native, verdict: Box::new(verdict), changes: vec!["schedule"], other: None })
+    Check::Write(Write { setup, verdict: Box::new(verdict), changes: vec!["schedule"], other: None })
 }
 
 fn shown(oracle: &Oracle<'_>, secret: &Target) -> Expected {
