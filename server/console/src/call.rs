@@ -55,6 +55,19 @@ impl Call {
         request.query.iter().fold(call, |call, (name, value)| call.query(name, value))
     }
 
+    /// Like [`Self::to_route`], for a body with secret values, whose text must arrive exactly as it was read or typed.
+    pub(crate) fn exact<In: serde::Serialize, Out, const N: usize>(
+        route: &route::Route<In, Out, N>,
+        wildcards: [&str; N],
+        input: &In,
+    ) -> Result<Self, Failure> {
+        let body =
+            serde_json::to_string(input).map_err(|_| Failure::invalid("The change cannot be written as JSON."))?;
+        let wildcards = wildcards.map(str::to_owned).into();
+        let request = EncodedRequest { route: route.declaration, wildcards, query: Vec::new(), body: None };
+        Ok(Self::to_route(&request).raw_body(body))
+    }
+
     pub(crate) fn get(path: &str) -> Self {
         Self::new(Method::GET, path, false)
     }

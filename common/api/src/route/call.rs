@@ -55,9 +55,9 @@ impl<Query: Serialize, Body: Serialize> Input for WithQuery<Query, Body> {
     }
 }
 
-#[expect(clippy::expect_used, reason = "only a map whose keys are not texts fails, and no message has one")]
+/// Only a [`SecretJson`](crate::SecretJson) that a `Value` cannot hold fails. The server then misses a required member.
 fn to_json(message: &impl Serialize) -> Value {
-    serde_json::to_value(message).expect("a message is JSON")
+    serde_json::to_value(message).unwrap_or_default()
 }
 
 impl<In: Input, Out> Route<In, Out> {
