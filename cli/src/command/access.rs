@@ -5,7 +5,9 @@ mod request;
 mod show;
 
 use clap::{Args, Subcommand};
-use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level, Renewal};
+use keyward_api::route::Call;
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REMOVE_ACCESS, RENEW_ACCESS};
+use keyward_api::team::{Entries, Entry, EntryChange, EntryQuery, EntryRemoval, EntryResult, Level, Renewal};
 use keyward_model::secret_uri::Pointer;
 use keyward_model::text::printable;
 use serde_json::json;
@@ -54,7 +56,7 @@ pub(crate) enum Command {
 }
 
 /// An entry.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct EntryArguments {
     /// A person, machine or group
     who: String,
@@ -76,11 +78,15 @@ pub(crate) struct EntryArguments {
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Allow { entry, until, purpose } => {
-            change(session, ("allow", "allowed"), entry, until.clone(), purpose.clone())
+            let EntryArguments { who, level, path, reason } = entry.clone();
+            let request = EntryChange { who, level, path, until: until.clone(), purpose: purpose.clone(), reason };
+            change(session, &ALLOW_ACCESS.with(&request), "allowed")
         }
         Command::Remove(entry) => {
+            let EntryArguments { who, level, path, reason } = entry.clone();
             let purpose = session.global.purpose.clone();
-            change(session, ("remove", "removed"), entry, None, purpose)
+            let request = EntryRemoval { who, level, path, until: None, purpose, reason, document: None };
+            change(session, &REMOVE_ACCESS.with(&request), "removed")
         }
         Command::Renew => renew(session),
         Command::List { who, path } => list(session, who.as_deref(), path.as_deref()),
@@ -89,26 +95,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-fn change(
-    session: &mut Session,
-    (verb, done): (&str, &str),
-    given: &EntryArguments,
-    until: Option<String>,
-    purpose: Option<String>,
-) -> Result<(), CliError> {
+fn change(session: &mut Session, call: &Call<EntryResult>, done: &str) -> Result<(), CliError> {
     session.output.check_fields(&["document", "principal", "until"])?;
-    let EntryArguments { who, level, path, reason } = given;
-    let request = EntryChange {
-        who: who.clone(),
-        level: *level,
-        path: path.clone(),
-        until,
-        purpose,
-        reason: reason.clone(),
-        document: None,
-    };
-    let EntryResult { entry, pending, notes } =
-        session.client()?.plain().post(&format!("sys/access/{verb}"), &request)?.parse_data()?;
+    let EntryResult { entry, pending, notes } = session.client()?.plain().call(call)?;
     print_notes(session, &notes);
     require_in_force(pending.as_deref())?;
     let end = entry.until.as_ref().map(|end| format!(", until {end}")).unwrap_or_default();
@@ -118,8 +107,7 @@ fn change(
 
 fn renew(session: &mut Session) -> Result<(), CliError> {
     session.output.check_fields(&["policy", "entries"])?;
-    let Renewal { policy, entries, pending, notes } =
-        session.client()?.plain().post("sys/access/renew", &json!({}))?.parse_data()?;
+    let Renewal { policy, entries, pending, notes } = session.client()?.plain().call(&RENEW_ACCESS.with(&()))?;
     print_notes(session, &notes);
 
     let is_text = session.output.is_for_person();
@@ -154,8 +142,8 @@ fn require_in_force(pending: Option<&str>) -> Result<(), CliError> {
 fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<(), CliError> {
     // An entry covers all keys of a secret.
     let path = path.map(|path| Pointer::split(path).name);
-    let query: Vec<_> = who.map(|who| ("who", who)).into_iter().chain(path.map(|path| ("path", path))).collect();
-    let Entries { entries, notes, .. } = fetch(&session.client()?.plain(), "sys/access/entries", &query)?;
+    let query = EntryQuery { who: who.map(str::to_owned), path: path.map(str::to_owned), ..EntryQuery::default() };
+    let Entries { entries, notes, .. } = fetch(&session.client()?.plain(), &LIST_ACCESS_ENTRIES.with(&query))?;
     print_notes(session, &notes);
 
     let row = |entry: &Entry| {

@@ -3,18 +3,21 @@
 use std::process::{self, Stdio};
 
 use clap::{Args, Subcommand};
-use keyward_api::connection::{self, Connection};
-use keyward_api::team::{BranchChange, MachineRotation, NewMachine};
+use keyward_api::connection::ConnectionQuery;
+use keyward_api::routes::team::{
+    ADD_MACHINE, CHANGE_MACHINE, CHANGE_MACHINE_BRANCH, GET_CONNECTION, LIST_MACHINES, REMOVE_MACHINE, RENAME_MACHINE,
+    ROTATE_MACHINE,
+};
+use keyward_api::team::{BranchChange, MachineRotation, MemberChange, NewMachine};
 use keyward_model::text::printable;
 use keyward_sdk::Trust;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Session;
 use crate::error::CliError;
 use crate::shared::{members, pem};
 use crate::terminal::input;
 
-const PATH: &str = "sys/machines";
 const APPROLE_FIELDS: &[&str] = &["instructions", "role_id", "secret_id"];
 /// A larger file of CAs is a copy of the system's, which the machine has too.
 const PRINTED_CA_BYTES_MAX: usize = 16 * 1024;
@@ -122,16 +125,17 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Add(arguments) => add(session, arguments),
         Command::Rotate(arguments) => rotate(session, arguments),
-        Command::List => members::list(session, PATH),
-        Command::Rename(arguments) => members::rename(session, PATH, arguments),
-        Command::Remove(arguments) => members::remove(session, PATH, arguments),
+        Command::List => members::list(session, &LIST_MACHINES),
+        Command::Rename(arguments) => members::rename(session, &RENAME_MACHINE, arguments),
+        Command::Remove(arguments) => members::remove(session, &REMOVE_MACHINE, arguments),
         Command::Change { rights, passes_on: Some(mark), .. } => {
-            members::send(session, &format!("{PATH}/{}", rights.name), &json!({ "passes_on": mark }), &[])
+            let change = MemberChange { passes_on: Some(*mark), ..MemberChange::default() };
+            members::send(session, &CHANGE_MACHINE.at([&rights.name], &change), &[])
         }
-        Command::Change { rights, branch: None, .. } => members::change(session, PATH, rights),
+        Command::Change { rights, branch: None, .. } => members::change(session, &CHANGE_MACHINE, rights),
         Command::Change { rights, branch: Some(branch), .. } => {
             let change = BranchChange { branch: branch.clone() };
-            members::send(session, &format!("{PATH}/{}/branch", rights.name), &json!(change), &[])
+            members::send(session, &CHANGE_MACHINE_BRANCH.at([&rights.name], &change), &[])
         }
     }
 }
@@ -166,7 +170,7 @@ fn add(session: &mut Session, given: &Add) -> Result<(), CliError> {
         (Some(_), None) => &["instructions"],
         (None, None) => APPROLE_FIELDS,
     };
-    members::send(session, PATH, &json!(machine), fields)?;
+    members::send(session, &ADD_MACHINE.with(&machine), fields)?;
 
     // Whoever pipes the manifest into `kubectl` does not see its comments. This is one too, in case of `2>&1`.
     if let Some((namespace, account)) = machine.kubernetes.as_deref().and_then(|name| name.split_once('/'))
@@ -187,7 +191,7 @@ fn rotate(session: &mut Session, given: &Rotate) -> Result<(), CliError> {
         until: given.login.until.clone(),
         overlap: given.overlap.clone(),
     };
-    members::send(session, &format!("{PATH}/{}/rotate", given.name), &json!(rotation), APPROLE_FIELDS)
+    members::send(session, &ROTATE_MACHINE.at([&given.name], &rotation), APPROLE_FIELDS)
 }
 
 /// The machine's address of the server, and the CA that this command trusts there, which the server may not have.
@@ -197,7 +201,7 @@ fn address_and_ca(session: &Session, given: &LoginOptions) -> Result<(String, Op
     if session.global.is_dry_run() {
         return Ok((given.public_address.as_deref().unwrap_or(used).to_owned(), None));
     }
-    let stated: Connection = members::fetch(&client, connection::PATH, &[("address", used)])?;
+    let stated = members::fetch(&client, &GET_CONNECTION.with(&ConnectionQuery { address: Some(used.to_owned()) }))?;
 
     let address = given.public_address.clone().unwrap_or(stated.address);
     let has_root = stated.ca.is_some();

@@ -4,16 +4,18 @@ use std::io::IsTerminal as _;
 
 use clap::Subcommand;
 use keyward_api::Hidden;
-use keyward_api::team::{Acceptance, Invitee, NewPerson, PasswordChange};
+use keyward_api::routes::team::{
+    ACCEPT_INVITATION, ADD_PERSON, CHANGE_PASSWORD, CHANGE_PERSON, GET_INVITATION, INVITE_PERSON, LIST_PEOPLE,
+    MOVE_PERSON_TO_SSO, REMOVE_PERSON, RENAME_PERSON,
+};
+use keyward_api::team::{Acceptance, InvitationRequest, Invitee, NewPerson, PasswordChange, SignOnChange};
 use keyward_model::Secret;
 use keyward_model::text::{pasted, printable};
 use keyward_sdk::Error;
-use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
-use crate::shared::body::given;
-use crate::shared::members::{Change, PATH, Remove, Rename, change, list, remove, rename, send};
+use crate::shared::members::{Change, Remove, Rename, change, list, remove, rename, send};
 use crate::terminal::input;
 
 /// The `people` subcommands.
@@ -97,19 +99,19 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                 sso: sso.clone(),
                 mount: mount.clone(),
             };
-            send(session, PATH, &json!(person), if sso.is_some() { &["instructions"] } else { &["link"] })
+            send(session, &ADD_PERSON.with(&person), if sso.is_some() { &["instructions"] } else { &["link"] })
         }
-        Command::List => list(session, PATH),
-        Command::Change { rights, sso: None, .. } => change(session, PATH, rights),
-        Command::Change { rights, sso, mount } => {
-            let login = given(json!({ "sso": sso, "mount": mount }));
-            send(session, &format!("{PATH}/{}/sso", rights.name), &login, &["instructions"])
+        Command::List => list(session, &LIST_PEOPLE),
+        Command::Change { rights, sso: None, .. } => change(session, &CHANGE_PERSON, rights),
+        Command::Change { rights, sso: Some(sso), mount } => {
+            let login = SignOnChange { sso: sso.clone(), mount: mount.clone() };
+            send(session, &MOVE_PERSON_TO_SSO.at([&rights.name], &login), &["instructions"])
         }
-        Command::Rename(arguments) => rename(session, PATH, arguments),
-        Command::Remove(arguments) => remove(session, PATH, arguments),
+        Command::Rename(arguments) => rename(session, &RENAME_PERSON, arguments),
+        Command::Remove(arguments) => remove(session, &REMOVE_PERSON, arguments),
         Command::Invite { name, reset, fallback } => {
-            let request = json!({ "reset": reset, "fallback": fallback });
-            send(session, &format!("{PATH}/{name}/invite"), &request, &["link"])
+            let request = InvitationRequest { reset: *reset, fallback: *fallback };
+            send(session, &INVITE_PERSON.at([name], &request), &["link"])
         }
         Command::Accept { link } => accept(session, link.as_deref()),
         Command::Password => change_password(session),
@@ -129,7 +131,7 @@ fn accept(session: &mut Session, link: Option<&str>) -> Result<(), CliError> {
     let token = pasted(&link).rsplit('#').next().unwrap_or_default();
     let client = session.client_with(Some(Secret::new(token.to_owned())))?.plain();
     // An invitation that has ended should fail before the person chooses a password.
-    match client.get("sys/invitation", &[]) {
+    match client.find(&GET_INVITATION.with(&())) {
         Err(Error::Refused(refusal)) if refusal.status == 403 => {
             let cause = format!("this invitation has ended, was used, or is not for {}", client.base());
             let hint = "if you did not use it, tell the sender: somebody else may have your account";
@@ -139,8 +141,7 @@ fn accept(session: &mut Session, link: Option<&str>) -> Result<(), CliError> {
     };
 
     let password = Hidden::new(input::new_secret("password")?.as_str());
-    let Invitee { name, mount, has_second_factor } =
-        client.post("sys/invitation", &Acceptance { password })?.parse_data()?;
+    let Invitee { name, mount, has_second_factor } = client.call(&ACCEPT_INVITATION.with(&Acceptance { password }))?;
     let tenant = client.own_tenant().map(|tenant| format!(" -namespace={tenant}")).unwrap_or_default();
     let login = printable(&format!("keyward login{tenant} -method=userpass -path={mount} username={name}"));
     if has_second_factor {
@@ -165,6 +166,6 @@ fn change_password(session: &mut Session) -> Result<(), CliError> {
         PasswordChange { current_password: Hidden::new(present), password: Hidden::new(new) }
     };
 
-    client.post("sys/password", &change)?;
+    client.call(&CHANGE_PASSWORD.with(&change))?;
     session.output.print_status("your password is changed, and your other logins with it have ended")
 }

@@ -7,12 +7,14 @@ use std::num::NonZeroUsize;
 
 use clap::{Args, Subcommand, ValueEnum};
 use keyward_api::directory::short_name;
-use keyward_api::reports::{CertificatesQuery, MemberAccess, PeriodQuery, Report, UnownedQuery};
+use keyward_api::reports::{CertificatesQuery, PeriodQuery, Report, UnownedQuery};
 use keyward_api::route::Call;
 use keyward_api::routes::reports::{
     REPORT_BREAK_GLASS, REPORT_CERTIFICATES, REPORT_CONTROLS, REPORT_DENIED, REPORT_EXPOSURE, REPORT_STALE,
     REPORT_UNOWNED, REPORT_UNREAD,
 };
+use keyward_api::routes::team::REPORT_ACCESS;
+use keyward_api::team::MemberQuery;
 
 use self::columns::Row;
 use crate::command::Session;
@@ -189,11 +191,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 /// Unlike in other reports, each page is made by itself and has its own summary.
 fn access(session: &mut Session) -> Result<(), CliError> {
-    const PATH: &str = "sys/reports/access";
     let client = session.client()?.plain();
-    let mut report: Report<MemberAccess> = fetch(&client, PATH, &[])?;
+    let mut report = fetch(&client, &REPORT_ACCESS.with(&MemberQuery::default()))?;
     while let Some(after) = report.next.take() {
-        let page: Report<MemberAccess> = fetch(&client, PATH, &[("after", &after)])?;
+        let page = fetch(&client, &REPORT_ACCESS.with(&MemberQuery { after: Some(after) }))?;
         report.rows.extend(page.rows);
         report.next = page.next;
 

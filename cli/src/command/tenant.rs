@@ -6,10 +6,12 @@ mod leases;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use keyward_api::tenants::{ACTIVE, Limits, SUSPENDED, Settings, Tenant};
+use keyward_api::route::{Input, Route};
+use keyward_api::routes::tenants::{CREATE_TENANT, INVITE_TENANT, RESUME_TENANT, SUSPEND_TENANT, TUNE_TENANT};
+use keyward_api::tenants::{ACTIVE, ListedTenant, NewTenant, SUSPENDED, Tenant, TenantChange, TenantInvitationRequest};
 use keyward_model::text::printable;
 use keyward_node::config::ByteSize;
-use keyward_sdk::{Client, Described, Error};
+use keyward_sdk::{Client, Error, Reply};
 use serde_json::json;
 
 use super::Session;
@@ -96,27 +98,25 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Create(arguments) => {
             session.output.check_fields(&INVITATION_FIELDS)?;
-            let created =
-                client.create_tenant(&arguments.name.name, &Settings { wrap_ttl, ..arguments.settings()? })?;
+            let tenant = NewTenant::new(arguments.settings()?, wrap_ttl);
+            let created = client.plain().call_for_reply(&CREATE_TENANT.at([&arguments.name.name], &tenant))?;
             show_invitation(session, &created)
         }
         Command::Invite(name) => {
             session.output.check_fields(&INVITATION_FIELDS)?;
-            show_invitation(session, &name.change(&client, "invite", &Settings { wrap_ttl, ..Settings::default() })?)
+            show_invitation(session, &name.change(&client, &INVITE_TENANT, &TenantInvitationRequest { wrap_ttl })?)
         }
         Command::List => list(session, &client),
         Command::Read(name) => show(session, &name.read(&client)?, Vec::new()),
         Command::Tune(arguments) => {
             let settings = arguments.settings()?;
-            if json!(settings) == json!({}) {
+            if settings == TenantChange::default() {
                 return Err(CliError::Usage("nothing to change: give a limit, or -custom-metadata".into()));
             }
-            show(session, &arguments.name.change(&client, "tune", &settings)?, Vec::new())
+            show(session, &arguments.name.change(&client, &TUNE_TENANT, &settings)?, Vec::new())
         }
-        Command::Suspend(name) => {
-            report(session, &name.change(&client, "suspend", &Settings::default())?.tenant, SUSPENDED)
-        }
-        Command::Resume(name) => report(session, &name.change(&client, "resume", &Settings::default())?.tenant, ACTIVE),
+        Command::Suspend(name) => report(session, &name.change(&client, &SUSPEND_TENANT, &())?.message, SUSPENDED),
+        Command::Resume(name) => report(session, &name.change(&client, &RESUME_TENANT, &())?.message, ACTIVE),
         Command::RevokeLeases(arguments) => leases::run(session, &client, arguments),
         Command::Delete(arguments) => delete::run(session, &client, arguments),
     }
@@ -132,8 +132,8 @@ fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
         return Err(CliError::Absent("there is no tenant but `default`".into(), Some(hint)));
     }
 
-    let entry = |tenant: &Tenant| json!({ "name": tenant.name, "status": tenant.status, "id": tenant.id, "attention": tenant.attention });
-    let row = |tenant: &Tenant| {
+    let entry = |tenant: &ListedTenant| json!({ "name": tenant.name, "status": tenant.status, "id": tenant.id, "attention": tenant.attention });
+    let row = |tenant: &ListedTenant| {
         let attention = match tenant.attention.as_deref() {
             None => "unknown".to_owned(),
             Some([]) => "none".to_owned(),
@@ -145,10 +145,10 @@ fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
     session.output.rows(&tenants.iter().map(entry).collect(), &["Tenant", "Status", "Id", "Attention"], rows)
 }
 
-fn show(session: &mut Session, described: &Described, more: Vec<(&str, String)>) -> Result<(), CliError> {
+fn show(session: &mut Session, described: &Reply<Tenant>, more: Vec<(&str, String)>) -> Result<(), CliError> {
     let Tenant { name, id, status, created_time, custom_metadata, limits, usage, leases, deletion_waits_for, .. } =
-        &described.tenant;
-    let limit = |max: Option<u64>| max.filter(|max| *max > 0);
+        &described.message;
+    let limit = |max: u64| Some(max).filter(|max| *max > 0);
     let used = |count: u64, max| limit(max).map_or_else(|| count.to_string(), |max| format!("{count} of {max}"));
 
     let mut facts = vec![
@@ -163,7 +163,7 @@ fn show(session: &mut Session, described: &Described, more: Vec<(&str, String)>)
         ("mounts", used(usage.mounts, limits.mounts_max)),
     ];
     facts.extend(usage.bytes.map(|bytes| ("bytes", used(bytes, limits.bytes_max))));
-    facts.extend(leases.map(|leases| ("leases", format!("{} active, {} to revoke", leases.active, leases.revoking))));
+    facts.push(("leases", format!("{} active, {} to revoke", leases.active, leases.revoking)));
     facts.extend((!custom_metadata.is_empty()).then(|| ("custom_metadata", cell(&json!(custom_metadata)))));
     facts.extend(deletion_waits_for.as_deref().map(|cause| ("deletion_waits_for", printable(cause))));
     facts.extend(more);
@@ -171,16 +171,16 @@ fn show(session: &mut Session, described: &Described, more: Vec<(&str, String)>)
     session.output.print_details(&described.response.body["data"], &facts)
 }
 
-fn show_invitation(session: &mut Session, described: &Described) -> Result<(), CliError> {
-    let Tenant { name, admin, .. } = &described.tenant;
-    let Some((admin, token)) = admin.as_ref().and_then(|admin| Some((admin, admin.token.as_ref()?))) else {
+fn show_invitation(session: &mut Session, described: &Reply<Tenant>) -> Result<(), CliError> {
+    let Tenant { name, admin, .. } = &described.message;
+    let Some(admin) = admin else {
         let hint = format!("get another: `keyward tenant invite {}`", printable(name));
         return Err(CliError::Absent("the tenant exists, but the response has no wrapping token".into(), Some(hint)));
     };
 
     let ttl = duration(admin.ttl);
     let facts = vec![
-        ("wrapping_token", token.expose().to_owned()),
+        ("wrapping_token", admin.token.expose().to_owned()),
         ("wrapping_accessor", printable(&admin.accessor)),
         ("wrapping_token_ttl", ttl.clone()),
     ];
@@ -203,12 +203,17 @@ fn report(session: &mut Session, tenant: &Tenant, wanted: &str) -> Result<(), Cl
 }
 
 impl Name {
-    fn read(&self, client: &Client) -> Result<Described, CliError> {
+    fn read(&self, client: &Client) -> Result<Reply<Tenant>, CliError> {
         client.tenant(&self.name)?.ok_or_else(|| self.absent())
     }
 
-    fn change(&self, client: &Client, step: &str, settings: &Settings) -> Result<Described, CliError> {
-        match client.change_tenant(&self.name, step, settings) {
+    fn change<In: Input>(
+        &self,
+        client: &Client,
+        route: &Route<In, Tenant, 1>,
+        input: &In,
+    ) -> Result<Reply<Tenant>, CliError> {
+        match client.plain().call_for_reply(&route.at([&self.name], input)) {
             Err(Error::Refused(refusal)) if refusal.status == 404 && refusal.errors.is_empty() => Err(self.absent()),
             other => Ok(other?),
         }
@@ -220,16 +225,13 @@ impl Name {
 }
 
 impl Configure {
-    fn settings(&self) -> Result<Settings, CliError> {
+    fn settings(&self) -> Result<TenantChange, CliError> {
         let Self { rate_max, secrets_max, policies_max, tokens_max, mounts_max, bytes_max, .. } = *self;
         let labels = input::labels(&self.custom_metadata)?.into_iter();
         let labels: BTreeMap<_, _> =
             labels.map(|(name, value)| (name, value.as_str().unwrap_or_default().to_owned())).collect();
-        Ok(Settings {
-            limits: Limits { rate_max, secrets_max, policies_max, tokens_max, mounts_max, bytes_max },
-            custom_metadata: Some(labels).filter(|labels| !labels.is_empty()),
-            wrap_ttl: None,
-        })
+        let custom_metadata = Some(labels).filter(|labels| !labels.is_empty());
+        Ok(TenantChange { rate_max, secrets_max, policies_max, tokens_max, mounts_max, bytes_max, custom_metadata })
     }
 }
 

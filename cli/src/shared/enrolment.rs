@@ -1,6 +1,6 @@
 //! Shows the key of a new second factor, and the recovery codes.
 
-use keyward_api::mfa::{Enrolment, RecoveryCodes};
+use keyward_api::mfa::RecoveryCodes;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Proved};
 
@@ -18,14 +18,14 @@ pub(crate) fn enrol_on_terminal(
     method: Option<&str>,
 ) -> Result<Proved<RecoveryCodes>, CliError> {
     let enrolment = client.enrol_mfa(method)?;
-    let (url, secret) = key(&enrolment)?;
+    let url = enrolment.url.expose();
     // Some terminals report no size.
     let columns = rustix::termios::tcgetwinsize(std::io::stderr()).ok().map(|size| usize::from(size.ws_col));
     session.output.hint(&match qr::draw(url, columns.filter(|columns| *columns > 0).unwrap_or(usize::MAX)) {
         Some(code) => format!("scan this with your authenticator app:\n\n{code}"),
         None => "the terminal is too narrow for a QR code".to_owned(),
     });
-    session.output.hint(&format!("key: {}\nURL: {}\n", printable(secret), printable(url)));
+    session.output.hint(&format!("key: {}\nURL: {}\n", printable(enrolment.secret.expose()), printable(url)));
     step_up::with_typed_code("code from the app", |code| client.confirm_mfa(code))
 }
 
@@ -37,10 +37,3 @@ pub(crate) fn recovery_code_lines(codes: &RecoveryCodes) -> String {
 /// The text above new recovery codes.
 pub(crate) const KEEP_RECOVERY_CODES: &str =
     "keep these recovery codes apart from your phone; each replaces one code, and they are not shown again:";
-
-/// The URL and the key.
-pub(crate) fn key(enrolment: &Enrolment) -> Result<(&str, &str), CliError> {
-    let both = enrolment.url.as_ref().zip(enrolment.secret.as_ref());
-    both.map(|(url, secret)| (url.expose(), secret.expose()))
-        .ok_or_else(|| CliError::Unexpected("it holds no key".into()))
-}

@@ -2,8 +2,12 @@
 
 use clap::Args;
 use keyward_api::Hidden;
-use keyward_api::connection::{self, Connection};
-use keyward_api::team::{Member, MemberChange, MemberResult, Members, invitation_link};
+use keyward_api::connection::{self, Connection, ConnectionQuery};
+use keyward_api::route::{Call, Route};
+use keyward_api::routes::team::{GET_CONNECTION, LIST_PEOPLE};
+use keyward_api::team::{
+    Member, MemberChange, MemberQuery, MemberRemoval, MemberResult, Members, NameChange, invitation_link,
+};
 use keyward_model::text::printable;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::{Client, is_loopback, parse_address};
@@ -14,8 +18,6 @@ use super::confirm::Force;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::responses::all_pages;
-
-pub(crate) const PATH: &str = "sys/people";
 
 /// Arguments of `people change` and `machine change`.
 #[derive(Args)]
@@ -55,9 +57,10 @@ pub(crate) struct Remove {
     force: Force,
 }
 
-pub(crate) fn list(session: &mut Session, path: &str) -> Result<(), CliError> {
+pub(crate) fn list(session: &mut Session, route: &Route<MemberQuery, Members>) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let members = all_pages(&[], |query| fetch(&client, path, query).map(|page: Members| (page.members, page.next)))?;
+    let members =
+        all_pages(|after| fetch(&client, &route.with(&MemberQuery { after })).map(|page| (page.members, page.next)))?;
 
     let row = |it: &Member| {
         vec![printable(it.label.as_ref().unwrap_or(&it.name)), joined(&it.groups), joined(&it.logins), status(it)]
@@ -65,7 +68,11 @@ pub(crate) fn list(session: &mut Session, path: &str) -> Result<(), CliError> {
     session.output.rows(&json!(members), &["Name", "Groups", "Login", "Status"], members.iter().map(row))
 }
 
-pub(crate) fn change(session: &mut Session, path: &str, given: &Change) -> Result<(), CliError> {
+pub(crate) fn change(
+    session: &mut Session,
+    route: &Route<MemberChange, MemberResult, 1>,
+    given: &Change,
+) -> Result<(), CliError> {
     let change = MemberChange {
         passes_on: None,
         join: given.join.clone(),
@@ -73,29 +80,33 @@ pub(crate) fn change(session: &mut Session, path: &str, given: &Change) -> Resul
         admin: given.admin,
         auditor: given.auditor,
     };
-    send(session, &format!("{path}/{}", given.name), &json!(change), &[])
+    send(session, &route.at([&given.name], &change), &[])
 }
 
-pub(crate) fn rename(session: &mut Session, path: &str, given: &Rename) -> Result<(), CliError> {
-    send(session, &format!("{path}/{}/rename", given.old), &json!({ "name": given.new }), &[])
+pub(crate) fn rename(
+    session: &mut Session,
+    route: &Route<NameChange, MemberResult, 1>,
+    given: &Rename,
+) -> Result<(), CliError> {
+    send(session, &route.at([&given.old], &NameChange { name: given.new.clone() }), &[])
 }
 
-pub(crate) fn remove(session: &mut Session, path: &str, given: &Remove) -> Result<(), CliError> {
+pub(crate) fn remove(
+    session: &mut Session,
+    route: &Route<MemberRemoval, MemberResult, 1>,
+    given: &Remove,
+) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let path = format!("{path}/{}", given.name);
-    let response = given.force.send(|force| {
-        let query: &[_] = if force { &[("force", "true")] } else { &[] };
-        client.delete(&path, query)
-    })?;
+    let removed = given.force.send(|force| client.find(&route.at([&given.name], &MemberRemoval { force })))?;
     let absent = || CliError::Absent(printable(&format!("there is no `{}`", given.name)), None);
-    let result: MemberResult = response.ok_or_else(absent)?.parse_data()?;
+    let result = removed.ok_or_else(absent)?;
     session.output.print_status(&format!("removed {}", printable(&given.name)))?;
     print_notes(session, &result.notes);
     Ok(())
 }
 
 /// Sends a change, and prints the member with the further `fields` of the result.
-pub(crate) fn send(session: &mut Session, path: &str, request: &Value, fields: &[&str]) -> Result<(), CliError> {
+pub(crate) fn send(session: &mut Session, call: &Call<MemberResult>, fields: &[&str]) -> Result<(), CliError> {
     // A credential is shown only once, so everything that could keep it from being printed comes before the request.
     check_field_flag(session, fields)?;
     let client = session.client()?;
@@ -105,10 +116,10 @@ pub(crate) fn send(session: &mut Session, path: &str, request: &Value, fields: &
     }
 
     // The further fields of a person are a link or a login command, which need the server's public address.
-    let prints_login = path.starts_with(PATH) && !fields.is_empty();
+    let prints_login = call.request.route.path.starts_with(LIST_PEOPLE.declaration.path) && !fields.is_empty();
     let connection = if prints_login { Some(public_connection(session)?) } else { None };
 
-    let mut result: MemberResult = client.post(path, request)?.parse_data()?;
+    let mut result = client.call(call)?;
     print_notes(session, &result.notes);
 
     let mut link = None;
@@ -192,16 +203,14 @@ pub(crate) fn public_connection(session: &Session) -> Result<Connection, CliErro
     let url = parse_address(&session.address())?;
     let address = format!("{}{}", url.origin().ascii_serialization(), url.path().trim_end_matches('/'));
 
-    let stated = session.extra_client().map(|client| client.plain().get(connection::PATH, &[("address", &address)]));
-    match stated {
-        Some(Ok(Some(response))) => Ok(response.parse_data()?),
-        Some(Err(error)) => Err(error.into()),
-        _ => Ok(Connection { address, ..Connection::default() }),
-    }
+    let call = GET_CONNECTION.with(&ConnectionQuery { address: Some(address.clone()) });
+    let stated = session.extra_client().map(|client| client.plain().find(&call)).transpose()?.flatten();
+    Ok(stated.unwrap_or_else(|| Connection { address, ..Connection::default() }))
 }
 
-pub(crate) fn fetch<T: DeserializeOwned>(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<T, CliError> {
-    client.get_data(path, query)?.ok_or_else(|| CliError::Unexpected(format!("the server has no `{path}`")))
+/// Calls a route that a server of Keyward always has.
+pub(crate) fn fetch<T: DeserializeOwned>(client: &Client, call: &Call<T>) -> Result<T, CliError> {
+    client.find(call)?.ok_or_else(|| CliError::Unexpected(format!("the server has no `{}`", call.request.path())))
 }
 
 pub(crate) fn print_notes(session: &mut Session, notes: &[String]) {

@@ -56,5 +56,4 @@ pub use self::mfa::Proved;
 pub use self::reference::{NativeRead, Reference};
 pub use self::request::Request;
 pub use self::response::{Reply, Response};
-pub use self::tenants::Described;
 pub use self::tls::{Identity, Trust};

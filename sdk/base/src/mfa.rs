@@ -1,11 +1,14 @@
 //! The caller's own second factor.
 
-use keyward_api::mfa::{self, Code, Enrolment, MethodChoice, RecoveryCodes, Status, Verified};
+use keyward_api::mfa::{Code, Enrolment, MethodChoice, RecoveryCodes, Status, Verified};
+use keyward_api::route::Route;
+use keyward_api::routes::mfa::{
+    CONFIRM_MFA, ENROL_MFA, GET_MFA_STATUS, REMOVE_MFA, REPLACE_RECOVERY_CODES, VERIFY_MFA,
+};
 use keyward_api::{Envelope, Hidden};
-use serde::de::DeserializeOwned;
-use serde_json::Map;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::{Client, Error, Response};
+use crate::{Client, Error, Reply};
 
 /// The result of a request with a code.
 #[derive(Debug)]
@@ -22,8 +25,8 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub fn mfa_status(&self) -> Result<Status, Error> {
-        let response = self.plain().get(mfa::STATUS, &[])?;
-        data(&response.ok_or_else(|| Error::NotFound("this server has no second factors".into(), None))?)
+        let status = self.plain().find(&GET_MFA_STATUS.with(&()))?;
+        status.ok_or_else(|| Error::NotFound("this server has no second factors".into(), None))
     }
 
     /// Begins an enrolment, in the method with this id or name or in the server's choice.
@@ -31,7 +34,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn enrol_mfa(&self, method: Option<&str>) -> Result<Enrolment, Error> {
-        data(&self.plain().post(mfa::ENROL, &MethodChoice { method: method.map(str::to_owned) })?)
+        self.plain().call(&ENROL_MFA.with(&MethodChoice { method: method.map(str::to_owned) }))
     }
 
     /// Completes an enrolment with a code of the new key.
@@ -39,7 +42,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn confirm_mfa(&self, code: Hidden) -> Result<Proved<RecoveryCodes>, Error> {
-        proved(&self.plain().post(mfa::CONFIRM, &Code { code })?)
+        self.prove(&CONFIRM_MFA, code)
     }
 
     /// Steps up the token with a code or a recovery code.
@@ -47,7 +50,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn verify_mfa(&self, code: Hidden) -> Result<Proved<Verified>, Error> {
-        proved(&self.plain().post(mfa::VERIFY, &Code { code })?)
+        self.prove(&VERIFY_MFA, code)
     }
 
     /// Replaces the caller's recovery codes.
@@ -55,7 +58,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn replace_recovery_codes(&self) -> Result<RecoveryCodes, Error> {
-        data(&self.plain().post(mfa::RECOVERY_CODES, &Map::new())?)
+        self.plain().call(&REPLACE_RECOVERY_CODES.with(&()))
     }
 
     /// Removes the caller's factor of the method with this id or name, or the only one.
@@ -63,16 +66,12 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn remove_mfa(&self, method: Option<&str>) -> Result<(), Error> {
-        self.plain().post(mfa::REMOVE, &MethodChoice { method: method.map(str::to_owned) }).map(drop)
+        self.plain().call(&REMOVE_MFA.with(&MethodChoice { method: method.map(str::to_owned) }))
     }
-}
 
-fn data<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
-    proved(response).map(|proved| proved.data)
-}
-
-fn proved<T: DeserializeOwned>(response: &Response) -> Result<Proved<T>, Error> {
-    let Envelope { data, auth, .. } = response.parse::<Envelope<T>>()?;
-    let data = data.ok_or_else(|| Error::Unexpected("it holds no data".into()))?;
-    Ok(Proved { data, successor: auth.and_then(|auth| auth.client_token).filter(|token| !token.expose().is_empty()) })
+    fn prove<T: DeserializeOwned>(&self, route: &Route<Code, T>, code: Hidden) -> Result<Proved<T>, Error> {
+        let Reply { message, response } = self.plain().call_for_reply(&route.with(&Code { code }))?;
+        let successor = response.parse::<Envelope<IgnoredAny>>()?.auth.and_then(|auth| auth.client_token);
+        Ok(Proved { data: message, successor: successor.filter(|token| !token.expose().is_empty()) })
+    }
 }

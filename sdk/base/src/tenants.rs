@@ -1,20 +1,13 @@
 //! Tenants, for the cluster's operator.
 
-use keyward_api::tenants::{self, PATH, Page, Settings, Tenant};
+use keyward_api::envelope::ListQuery;
+use keyward_api::routes::tenants::{GET_TENANT, LIST_TENANTS};
+use keyward_api::tenants::{self, ListedTenant, Page, Tenant};
 
-use crate::{Client, Error, Method, Response};
+use crate::{Client, Error, Reply};
 
 /// The number of tenants to ask for at once.
-const PAGE_SIZE: &str = "1000";
-
-/// A tenant, and the response that describes it.
-#[derive(Debug)]
-pub struct Described {
-    /// The data of the response.
-    pub tenant: Tenant,
-    /// The response as the server sent it.
-    pub response: Response,
-}
+const PAGE_SIZE: usize = 1000;
 
 impl Client {
     /// The tenant in which this client works, by its token or else by its namespace; `None` for `default`.
@@ -24,69 +17,30 @@ impl Client {
         by_token.or(named).filter(|name| !matches!(*name, "" | "root" | "default"))
     }
 
-    /// Creates a tenant. Its [invitation](Tenant::admin) is in this response only.
-    ///
-    /// # Errors
-    /// As [`Client::post`].
-    pub fn create_tenant(&self, name: &str, settings: &Settings) -> Result<Described, Error> {
-        described(self.plain().post(&format!("{PATH}/{name}"), settings)?)
-    }
-
     /// Reads a tenant; `None` if there is no such tenant.
     ///
     /// # Errors
-    /// As [`Client::get`].
-    pub fn tenant(&self, name: &str) -> Result<Option<Described>, Error> {
-        self.plain().get(&format!("{PATH}/{name}"), &[])?.map(described).transpose()
+    /// As [`Client::find`].
+    pub fn tenant(&self, name: &str) -> Result<Option<Reply<Tenant>>, Error> {
+        let call = GET_TENANT.at([name], &());
+        let Some(response) = self.plain().find_encoded(&call.request)? else { return Ok(None) };
+        Ok(Some(Reply { message: call.read(&response.body)?, response }))
     }
 
     /// Lists all tenants but `default`, sorted by name.
     ///
     /// # Errors
-    /// As [`Client::get`].
-    pub fn tenants(&self) -> Result<Vec<Tenant>, Error> {
+    /// As [`Client::find`].
+    pub fn tenants(&self) -> Result<Vec<ListedTenant>, Error> {
         let client = self.plain();
-        let mut all = Vec::<Tenant>::new();
-        loop {
-            let after = all.last().map(|tenant| tenant.name.clone());
-            let mut query = vec![("limit", PAGE_SIZE)];
-            query.extend(after.as_deref().map(|after| ("after", after)));
-
-            let page =
-                client.send(Method::List, PATH, &query, None)?.map(|response| response.parse_data()).transpose()?;
-            let Page { keys, mut key_info } = page.unwrap_or_default();
-            if keys.last() <= after.as_ref() {
-                return Ok(all);
-            }
-
-            all.extend(keys.into_iter().map(|name| {
-                let known = key_info.remove(&name).unwrap_or_default();
-                Tenant { name, ..known }
-            }));
+        let mut all = Vec::new();
+        let mut query = ListQuery { after: None, limit: Some(PAGE_SIZE) };
+        while let Some(Page { mut keys, key_info }) = client.find(&LIST_TENANTS.with(&query))?
+            && keys.last() > query.after.as_ref()
+        {
+            all.extend(key_info.into_values());
+            query.after = keys.pop();
         }
+        Ok(all)
     }
-
-    /// Takes a step: `tune`, `suspend`, `resume`, `revoke-leases` or `invite`.
-    ///
-    /// # Errors
-    /// As [`Client::post`].
-    pub fn change_tenant(&self, name: &str, step: &str, settings: &Settings) -> Result<Described, Error> {
-        described(self.plain().post(&format!("{PATH}/{name}/{step}"), settings)?)
-    }
-
-    /// Begins the deletion of a tenant, which is done once [`Client::tenant`] no longer finds it. With `force`, leases
-    /// that cannot be revoked are dropped. Returns `None` if there is no such tenant.
-    ///
-    /// # Errors
-    /// As [`Client::send`].
-    pub fn delete_tenant(&self, name: &str, force: bool) -> Result<Option<Described>, Error> {
-        let query: &[_] = if force { &[("force", "true")] } else { &[] };
-        let response = self.plain().delete(&format!("{PATH}/{name}"), query)?;
-        response.filter(|response| response.status != 204).map(described).transpose()
-    }
-}
-
-fn described(response: Response) -> Result<Described, Error> {
-    let tenant = response.data::<Tenant>().filter(|tenant| !tenant.status.is_empty());
-    Ok(Described { tenant: tenant.ok_or_else(|| Error::Unexpected("it describes no tenant".into()))?, response })
 }

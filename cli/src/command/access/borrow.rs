@@ -1,6 +1,7 @@
 //! `access request -until`: asks a person for an entry with an end.
 
 use keyward_api::approvals::Request;
+use keyward_api::routes::team::BORROW_ACCESS;
 use keyward_api::team::BorrowRequest;
 use keyward_model::text::printable;
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::terminal::text::escaped;
 pub(super) fn run(session: &mut Session, wanted: &BorrowRequest, wait_s: Option<u64>) -> Result<(), CliError> {
     session.output.check_field(&json!(Request::default()))?;
     let client = session.client()?.plain();
-    let mut request: Request = client.post("sys/access/borrow", wanted)?.parse_data()?;
+    let mut request = client.call(&BORROW_ACCESS.with(wanted))?;
     let id = printable(&request.id);
 
     let approve = format!("an administrator approves it in the console, or with: `keyward approvals approve {id}`");

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use keyward_api::bulk::SearchRequest;
-use keyward_api::directory::{Access, Right};
+use keyward_api::directory::{AccessQuery, Right};
+use keyward_api::routes::team::SHOW_ACCESS;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Refusal};
 use serde_json::json;
@@ -18,16 +19,15 @@ const PATHS_PER_REQUEST: usize = 1000;
 pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let is_text = session.output.is_for_person();
-    let response = match client.get("sys/directory/access", &[("name", who)]) {
+    let found = match client.find(&SHOW_ACCESS.with(&AccessQuery { name: who.to_owned() })) {
         Err(Error::Refused(refusal)) if is_text && is_caller(&refusal, who) => return show_own(session, &client),
-        response => response?,
+        found => found?,
     };
-    let Some(response) = response else {
+    let Some(access) = found else {
         let hint = "see `keyward people list` and `keyward machine list`";
         return Err(CliError::Absent("no person, machine or group has this name".into(), Some(hint.into())));
     };
 
-    let access: Access = response.parse_data()?;
     if !is_text {
         return session.output.document(&json!(access));
     }

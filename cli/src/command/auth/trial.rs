@@ -1,9 +1,10 @@
 //! `auth test`: the searches of a directory login, and the policies that follow.
 
 use clap::Args;
-use keyward_api::login_test::LoginTest;
-use keyward_api::parse;
-use serde_json::json;
+use keyward_api::Hidden;
+use keyward_api::login_test::LoginTestRequest;
+use keyward_api::routes::logins::TEST_LOGIN;
+use keyward_sdk::Reply;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -28,16 +29,15 @@ pub(crate) struct Test {
 pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliError> {
     let mount = mount_path(&arguments.mount)?;
     let client = session.client()?.plain();
-    let body =
-        if arguments.ask_password { json!({ "password": input::hidden("password")?.to_string() }) } else { json!({}) };
-    let response = match client.post(&format!("auth/{mount}/test/{}", arguments.user), &body).map_err(CliError::from) {
+    let password = if arguments.ask_password { Some(Hidden::new(input::hidden("password")?.as_str())) } else { None };
+    let call = TEST_LOGIN.at([&mount, &arguments.user], &LoginTestRequest { password });
+    let Reply { message: test, response } = match client.call_for_reply(&call).map_err(CliError::from) {
         Err(CliError::Refused(refusal)) if refusal.status == 404 => {
             let hint = "`keyward auth list` shows the methods; for others, use `keyward authz explain`";
             return Err(CliError::Absent(format!("there is no LDAP method at auth/{mount}/"), Some(hint.into())));
         }
-        response => response?,
+        reply => reply?,
     };
-    let test = parse::<LoginTest>(&response.body["data"])?;
 
     let mut lines = Vec::new();
     for step in &test.steps {

@@ -7,14 +7,14 @@ use keyward_api::directory::short_name;
 use keyward_api::explanations::PermittedSubject;
 use keyward_api::questions::WhoCanRequest;
 use keyward_api::routes::policies::WHO_CAN;
-use keyward_api::team::{Entries, Entry};
+use keyward_api::routes::team::LIST_ACCESS_ENTRIES;
+use keyward_api::team::{Entry, EntryQuery};
 use keyward_model::text::printable;
 use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::grants::destination::DestinationFlag;
-use crate::shared::members::fetch;
 use crate::shared::secret;
 
 /// Arguments of `authz who-can`.
@@ -68,14 +68,16 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
         return session.output.print_status(&format!("nobody may {action} {}", secret::format_server_uri(&uri)));
     }
 
-    let around = [("path", uri.split_once("://").map_or(uri.as_str(), |(_, path)| path))];
+    let around = uri.split_once("://").map_or(uri.as_str(), |(_, path)| path).to_owned();
     // All entries are needed only if one writes the path differently than the URI.
-    for query in [around.as_slice(), &[]] {
+    for path in [Some(around), None] {
         if !who.iter().any(|one| one.by.starts_with("rule access-")) {
             break;
         }
         // A caller who may not list the entries still gets the ids of their rules.
-        let Ok(found) = fetch::<Entries>(&client, "sys/access/entries", query) else { break };
+        let Ok(found) = client.call(&LIST_ACCESS_ENTRIES.with(&EntryQuery { path, ..EntryQuery::default() })) else {
+            break;
+        };
         name_entries(&mut who, &found.entries);
     }
     session.output.text(&table(who))

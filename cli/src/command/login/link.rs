@@ -1,6 +1,7 @@
 //! Logs in with a link, which has the server's address, the fingerprint of its CA, and perhaps an invitation.
 
-use keyward_api::connection::{self, Connection, FINGERPRINT_PREFIX};
+use keyward_api::connection::{Connection, ConnectionQuery, FINGERPRINT_PREFIX};
+use keyward_api::routes::team::{ACCEPT_INVITATION, GET_CONNECTION, GET_INVITATION};
 use keyward_api::team::{Acceptance, Invitee};
 use keyward_api::{Hidden, tenants};
 use keyward_core::identity::token::RANDOM_CHARS;
@@ -15,7 +16,6 @@ use crate::session::env::{LoginMethod, probe};
 use crate::terminal::input;
 
 const FINGERPRINT_CHARS: usize = 64;
-const INVITATION: &str = "sys/invitation";
 
 /// `ADDRESS/ui/invitation#s.[ca-FINGERPRINT-]RANDOM[.TENANT]`, or `ADDRESS/ui/login[#ca-FINGERPRINT]`.
 pub(super) struct Link {
@@ -69,8 +69,8 @@ impl Link {
         };
         let client = session.client_with(Some(token.clone().0))?.plain();
         let namespace = client.own_tenant().map(str::to_owned);
-        let Invitee { name, mount, .. } = match client.get(INVITATION, &[]) {
-            Ok(Some(response)) => response.parse_data()?,
+        let Invitee { name, mount, .. } = match client.find(&GET_INVITATION.with(&())) {
+            Ok(Some(invitee)) => invitee,
             Ok(None) => return Err(ended()),
             Err(Error::Refused(refusal)) if matches!(refusal.status, 403 | 404) => return Err(ended()),
             Err(error) => return Err(error.into()),
@@ -78,7 +78,7 @@ impl Link {
 
         session.output.hint(&printable(&format!("choose a password for {name} at {}", client.target().address.value)));
         let password = Hidden::new(input::new_secret("password")?.as_str());
-        client.post(INVITATION, &Acceptance { password: password.clone() })?;
+        client.call(&ACCEPT_INVITATION.with(&Acceptance { password: password.clone() }))?;
 
         let parameters = vec![format!("username={name}")];
         Ok((LoginMethod { name: "userpass".into(), mount, parameters, namespace, binds: false }, password))
@@ -128,11 +128,12 @@ fn verified_ca(session: &mut Session, fingerprint: &str) -> Result<Option<Trust>
         return Err(CliError::Usage("the link has a fingerprint, so its address must begin with https://".into()));
     }
 
+    let call = GET_CONNECTION.with(&ConnectionQuery::default());
     let ask = |trust: &Trust| match probe(&unverified, &address.value, trust.clone(), None) {
-        Some(client) => client.get(connection::PATH, &[]),
+        Some(client) => client.find_encoded(&call.request),
         None => Ok(None),
     };
-    let stated = ask(&Trust::SkipVerify)?.and_then(|response| response.data::<Connection>()?.ca);
+    let stated = ask(&Trust::SkipVerify)?.and_then(|response| call.read(&response.body).ok()?.ca);
     let root = stated.and_then(|pem| RootCertificate::from_pem(&pem));
     let Some(root) = root.filter(|root| root.fingerprint() == fingerprint) else { return Ok(None) };
 

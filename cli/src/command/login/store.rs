@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use keyward_api::connection::{self, Connection};
+use keyward_api::connection::{Connection, ConnectionQuery};
+use keyward_api::routes::team::GET_CONNECTION;
 use keyward_sdk::{Client, is_loopback};
 use reqwest::Url;
 
@@ -53,7 +54,8 @@ pub(super) fn store(
 
 /// The voters that can take the place of the client's address, and the name in their certificate if it lacks their own.
 fn nodes(client: &Client) -> Option<(Vec<String>, Option<String>)> {
-    let Connection { mut nodes, server_name, .. } = client.get(connection::PATH, &[]).ok()??.data()?;
+    let Connection { mut nodes, server_name, .. } =
+        client.find(&GET_CONNECTION.with(&ConnectionQuery::default())).ok()??;
 
     // The server must not choose another name than the one that the user has trusted.
     let can_expect = |name: &str| client.base().host_str() == Some(name) && client.options().proxy.is_none();

@@ -1,14 +1,14 @@
 //! `mfa enrol` and `mfa confirm`: a new key for an authenticator app, and the code that activates it.
 
 use keyward_api::Hidden;
-use keyward_api::mfa::{Enrolment, RecoveryCodes};
+use keyward_api::mfa::RecoveryCodes;
 use keyward_sdk::Proved;
 use serde_json::json;
 
 use super::{CodeArgument, MethodArgument, NOT_ASKED, finish};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::enrolment::{KEEP_RECOVERY_CODES, enrol_on_terminal, key, recovery_code_lines};
+use crate::shared::enrolment::{KEEP_RECOVERY_CODES, enrol_on_terminal, recovery_code_lines};
 use crate::terminal::input;
 use crate::terminal::output::Sink;
 
@@ -22,12 +22,7 @@ pub(super) fn enrol(session: &mut Session, arguments: &MethodArgument) -> Result
     }
 
     session.output.check_fields(&["method_id", "url", "secret", "expires_at"])?;
-    let enrolment = client.enrol_mfa(method)?;
-    let (url, secret) = key(&enrolment)?;
-    let Enrolment { method_id, expires_at, .. } = &enrolment;
-    session
-        .output
-        .document(&json!({ "method_id": method_id, "url": url, "secret": secret, "expires_at": expires_at }))?;
+    session.output.document(&json!(client.enrol_mfa(method)?))?;
     session.output.hint("the key is not active yet: add it to your app, then run `keyward mfa confirm CODE`");
     Ok(())
 }

@@ -1,17 +1,17 @@
 //! `mfa require` and `mfa reset`: the second factors of other people.
 
 use keyward_api::mfa::Status;
-use keyward_api::team::Member;
+use keyward_api::routes::mfa::{GET_ENTITY_MFA_STATUS, REQUIRE_MFA};
+use keyward_api::routes::team::GET_PERSON;
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::members::fetch;
 
 pub(super) fn require(session: &mut Session, who: &str) -> Result<(), CliError> {
-    let written: Value = session.client()?.plain().post(&format!("sys/mfa/require/{who}"), &json!({}))?.parse_data()?;
-    let path = printable(written["path"].as_str().unwrap_or_default());
+    let path = printable(&session.client()?.plain().call(&REQUIRE_MFA.at([who], &()))?.path);
 
     session.output.print_status(&format!("logins of {} now need a second factor", printable(who)))?;
     session.output.hint("whoever has none sets one up at the next login; present sessions go on");
@@ -21,10 +21,10 @@ pub(super) fn require(session: &mut Session, who: &str) -> Result<(), CliError> 
 
 pub(super) fn reset(session: &mut Session, name: &str) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let person: Member = fetch(&client, &format!("sys/people/{name}"), &[])?;
+    let person = fetch(&client, &GET_PERSON.at([name], &()))?;
     let name = printable(&person.name);
-    let status: Status = match &person.id {
-        Some(id) => fetch(&client, &format!("identity/mfa/status/{id}"), &[])?,
+    let status = match &person.id {
+        Some(id) => fetch(&client, &GET_ENTITY_MFA_STATUS.at([id], &()))?,
         None => Status::default(),
     };
     if status.factors.is_empty() {

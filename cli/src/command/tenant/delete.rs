@@ -1,6 +1,8 @@
 //! `tenant delete`. Only a tenant that is gone gives exit code 0.
 
 use clap::Args;
+use keyward_api::routes::tenants::DELETE_TENANT;
+use keyward_api::tenants::TenantDeletion;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error};
 
@@ -41,14 +43,15 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
     let name = &named.name;
     if !session.global.is_dry_run() {
         // Waiting needs the right to read, too.
-        let tenant = named.read(client)?.tenant;
+        let tenant = named.read(client)?.message;
         let loss =
             format!("the tenant {name} will be destroyed with its {} secrets and its keys", tenant.usage.secrets);
         confirm(&loss, Flag::Yes(*yes))?;
     }
 
-    let deleted = Force { force: *force }.send(|force| client.delete_tenant(name, force))?;
-    let id = deleted.ok_or_else(|| named.absent())?.tenant.id;
+    let deleted = Force { force: *force }
+        .send(|force| client.plain().find(&DELETE_TENANT.at([name], &TenantDeletion { force })))?;
+    let id = deleted.ok_or_else(|| named.absent())?.id;
     let deadline = Deadline::after(*wait);
     let mut reported = None;
     loop {
@@ -81,7 +84,7 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
 fn poll(client: &Client, name: &str, id: &str) -> Result<Progress, Error> {
     let unavailable = || Progress::Running(Some("the server is unavailable".to_owned()));
     let progress = client.tenant(name).and_then(|found| match found {
-        Some(found) if found.tenant.id == id => Ok(Progress::Running(found.tenant.deletion_waits_for)),
+        Some(found) if found.message.id == id => Ok(Progress::Running(found.message.deletion_waits_for)),
         // A new tenant has taken the name.
         Some(_) => Ok(Progress::Gone),
         // A gateway without a backend also responds with 404.

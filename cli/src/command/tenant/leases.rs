@@ -1,7 +1,7 @@
 //! `tenant revoke-leases`. Only a tenant that has no lease left gives exit code 0.
 
 use clap::Args;
-use keyward_api::tenants::Settings;
+use keyward_api::routes::tenants::REVOKE_TENANT_LEASES;
 use keyward_sdk::Client;
 
 use super::Name;
@@ -26,11 +26,9 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
     let name = &arguments.name.name;
     let deadline = Deadline::after(arguments.wait);
 
-    let mut tenant = named.change(client, "revoke-leases", &Settings::default())?.tenant;
+    let mut tenant = named.change(client, &REVOKE_TENANT_LEASES, &())?.message;
     loop {
-        let leases = tenant.leases.ok_or_else(|| CliError::Unexpected("it has no number of leases".into()))?;
-        let count = leases.active + leases.revoking;
-
+        let count = tenant.leases.active + tenant.leases.revoking;
         if count == 0 {
             return session.output.print_status(&format!("the tenant {name} has no lease left"));
         }
@@ -43,6 +41,6 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
             return Err(CliError::Quiet(NOT_DONE));
         }
 
-        tenant = named.read(client)?.tenant;
+        tenant = named.read(client)?.message;
     }
 }

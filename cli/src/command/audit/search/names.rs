@@ -3,8 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use keyward_api::audit::{ResolveRequest, text};
-use keyward_api::directory::Matches;
+use keyward_api::directory::{Matches, PartyQuery};
 use keyward_api::routes::audit::{LIST_AUDIT_HEADS, RESOLVE_AUDIT_NAMES};
+use keyward_api::routes::team::SEARCH_DIRECTORY;
 use keyward_core::audit::references;
 use keyward_sdk::Error;
 use serde_json::Value;
@@ -107,8 +108,8 @@ impl Names {
 }
 
 fn entities(session: &Session, ids: &[String]) -> Option<Matches> {
-    let query: [(&str, &str); 2] = [("ids", &ids.join(",")), ("limit", &ids.len().to_string())];
-    session.client().ok()?.get("sys/directory/search", &query).ok()??.data::<Matches>()
+    let query = PartyQuery { ids: Some(ids.join(",")), limit: Some(ids.len()), ..PartyQuery::default() };
+    session.client().ok()?.find(&SEARCH_DIRECTORY.with(&query)).ok()?
 }
 
 /// Node names by ID, if the cluster has any.
