@@ -17,6 +17,7 @@ pub(super) use self::actions::KINDS;
 pub(super) use self::lifecycle::restore;
 pub(super) use self::place::{needs, optional};
 pub(super) use self::variables::Table;
+pub(super) use self::verbs::names as variable_names;
 use crate::routes::Route;
 
 pub(super) const ROUTES: &[Route] = &[

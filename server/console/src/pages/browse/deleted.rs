@@ -1,9 +1,10 @@
 //! The deleted secrets below a folder, which one form brings back.
 
 use askama::Template;
-use keyward_api::bulk::{SearchPage, SearchRequest};
+use keyward_api::bulk::SearchRequest;
+use keyward_api::routes::secrets::SEARCH_SECRETS;
 use keyward_model::Timestamp;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::mounts::Mounts;
 use super::{as_folder, link_to, listing};
@@ -62,7 +63,7 @@ pub(super) async fn search(
     let mut paths = Vec::new();
     for _ in 0..SEARCH_CALLS_MAX {
         request.limit = Some(limit - paths.len());
-        let page: SearchPage = context.decode(Call::ask("secrets/search").body(json!(request))).await?;
+        let page = context.call(SEARCH_SECRETS.with(&request)).await?;
         paths.extend(page.secrets.into_iter().map(|secret| secret.path));
 
         request.after = page.next;

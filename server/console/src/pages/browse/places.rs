@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use keyward_api::bulk::{SearchPage, SearchRequest};
-use serde_json::{Value, json};
+use keyward_api::routes::secrets::SEARCH_SECRETS;
+use serde_json::Value;
 
 use super::mounts::{Mount, Mounts};
 use super::{link_to, split_name};
@@ -71,8 +72,7 @@ pub(super) async fn below(context: &Context, mounts: &Mounts, folder: &str) -> V
     {
         let prefix = mounts.find(folder).and_then(Mount::uri);
         let query = SearchRequest { prefix, limit: Some(PLACES_MAX), ..SearchRequest::default() };
-        let found: SearchPage =
-            context.decode(Call::ask("secrets/search").body(json!(query))).await.unwrap_or_default();
+        let found: SearchPage = context.call(SEARCH_SECRETS.with(&query)).await.unwrap_or_default();
         for path in found.secrets.iter().map(|secret| secret.path.as_str()) {
             if !is_listed(&places, path) {
                 places.insert(split_name(path).0.to_owned(), true);
@@ -129,6 +129,8 @@ fn place(mount: &Mount, route: &str, pattern: &str, is_glob: bool, is_listing: b
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

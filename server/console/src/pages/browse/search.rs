@@ -2,14 +2,14 @@
 
 use askama::Template;
 use keyward_api::bulk::{SearchPage, SearchRequest};
+use keyward_api::routes::secrets::SEARCH_SECRETS;
 use keyward_model::OrderBy as _;
-use serde_json::json;
 
 use super::listing::PAGE_NAMES;
 use super::mounts::{self, Mount, Mounts};
 use super::open::{Target, probe, typed_path};
 use super::{link_to, readers_link, split_name};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link};
@@ -141,5 +141,5 @@ pub(super) async fn ask(
         after: given(after),
         ..SearchRequest::default()
     };
-    context.decode(Call::ask("secrets/search").body(json!(request))).await
+    context.call(SEARCH_SECRETS.with(&request)).await
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use keyward_api::Hidden;
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk_operations::{BulkCopy, BulkMove};
 use keyward_api::error::Code;
+use keyward_api::{Hidden, Nullable};
 use serde_json::json;
 
 use super::draft::{self, Effect, FIELDS_MAX, Fields};
 use super::edit::json_text;
 use super::place::{SecretAddress, needs};
-use super::value::{self, with_ticket};
+use super::value;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::access::listing::text;
@@ -189,12 +189,15 @@ fn differences(older: &Fields, newer: &Fields, shows_values: bool) -> Vec<Differ
 async fn transfer(context: &Context, mut submission: Submission, operation: &str) -> Outcome {
     let from = SecretAddress::find(context, &submission.target.name).await?;
     let to = SecretAddress::find(context, context.typed("to")).await?;
-    let operations = json!([{"op": operation, "from": from.bulk_uri()?, "to": to.bulk_uri()?}]);
-    let body = json!({"operations": operations});
-    let response = context.send(with_ticket(context, Call::post("bulk").body(body))?).await?;
+    let from = from.bulk_uri()?;
+    let expected_version = Nullable::Absent;
+    let request = match operation {
+        "move" => BulkMove { from, to: to.bulk_uri()?, custom_metadata: None, expected_version }.into(),
+        _ => BulkCopy { from, to: to.bulk_uri()?, all_versions: false, custom_metadata: None, expected_version }.into(),
+    };
 
     // The status is 200 even if the operation has failed.
-    let result: OperationResult = keyward_api::parse(&response["results"][0])?;
+    let result = super::verbs::run(context, request, false).await?;
     if Code::CAS_MISMATCH.matches(result.code.as_deref()) {
         let failure = Failure::invalid(format!("{} exists already. Nothing was changed.", to.path));
         return Err(failure.with_hint("Choose another path, or remove that secret first."));
@@ -205,7 +208,7 @@ async fn transfer(context: &Context, mut submission: Submission, operation: &str
     }
 
     submission.target.name = to.path;
-    submission.report(&response["results"][0])
+    submission.report(&json!(result))
 }
 
 async fn remove(context: &Context, submission: Submission) -> Outcome {

@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::variables::EditedKeys;
+use keyward_api::rotations::Generator;
+use keyward_api::variables::{EditedKeys, VariableEdit, VariableSource};
 use keyward_model::text::without_mark;
-use serde::Serialize;
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Value, json};
 
 /// The most fields that one form changes, and that a page lists.
 pub(super) const FIELDS_MAX: usize = 500;
@@ -133,22 +133,9 @@ enum Edit {
     Generate,
     Undo,
     /// The value of another variable, which is named as the server expects it.
-    Copy(Value),
+    Copy(VariableSource),
     /// The same, and that variable is removed.
-    Move(Value),
-}
-
-/// The change of one variable in the server's `edit`.
-#[derive(Clone, Serialize)]
-#[serde(untagged)]
-pub(super) enum Verb {
-    Set {
-        value: Box<RawValue>,
-        /// Left out for an addition, so that the server keeps a present value.
-        #[serde(skip_serializing_if = "std::ops::Not::not")]
-        overwrite: bool,
-    },
-    Other(Value),
+    Move(VariableSource),
 }
 
 impl Edit {
@@ -261,7 +248,8 @@ impl Draft {
             };
 
             let is_blank = row.contains_key("field") && input("value").is_empty();
-            let source = || serde_json::from_str::<Value>(input("source")).map_err(|_| "A copy has no valid source.");
+            let source =
+                || serde_json::from_str::<VariableSource>(input("source")).map_err(|_| "A copy has no valid source.");
             let edit = match (input("action"), Format::parse(input("format"))) {
                 ("remove", _) => Edit::Remove,
                 ("undo", _) => Edit::Undo,
@@ -315,7 +303,7 @@ impl Draft {
 
     /// Whether the draft renames the variable, so that its name is free for a new one.
     fn frees(&self, name: &str) -> bool {
-        self.edits.values().any(|edit| matches!(edit, Edit::Move(source) if source["key"] == name))
+        self.edits.values().any(|edit| matches!(edit, Edit::Move(source) if source.key.as_deref() == Some(name)))
     }
 
     fn is_addition(&self, name: &str) -> bool {
@@ -475,21 +463,21 @@ impl Draft {
     ///
     /// # Errors
     /// A sentence that names a field whose text does not fit its type.
-    pub(super) fn verbs(&self, old: &Fields) -> Result<BTreeMap<String, Verb>, String> {
+    pub(super) fn verbs(&self, old: &Fields) -> Result<BTreeMap<String, VariableEdit>, String> {
         let mut verbs = BTreeMap::new();
         for (name, edit) in &self.edits {
-            let overwrite = !self.is_addition(name) || self.frees(name);
+            // An addition leaves it out, so that the server keeps a present value.
+            let overwrite = (!self.is_addition(name) || self.frees(name)).then_some(true);
             let old = old.get(name).map(Box::as_ref);
             let verb = match edit {
-                Edit::Generate if overwrite => Verb::Other(json!({ "generate": {}, "overwrite": true })),
-                Edit::Generate => Verb::Other(json!({ "generate": {} })),
-                Edit::Undo => Verb::Other(json!({ "undo": true })),
-                Edit::Copy(source) => Verb::Other(json!({ "copy": source, "overwrite": true })),
-                Edit::Move(source) => Verb::Other(json!({ "move": source })),
+                Edit::Generate => VariableEdit { overwrite, ..VariableEdit::generate(Generator::default()) },
+                Edit::Undo => VariableEdit::undo(),
+                Edit::Copy(source) => VariableEdit { overwrite: Some(true), ..VariableEdit::copy(source.clone()) },
+                Edit::Move(source) => VariableEdit::move_from(source.clone()),
                 Edit::Set(..) | Edit::Import(_) | Edit::Remove => match edit.value(name, old)? {
                     Some(value) if old.is_some_and(|old| is_same(old, &value)) => continue,
-                    Some(value) => Verb::Set { value, overwrite },
-                    None => Verb::Other(json!({ "remove": true })),
+                    Some(value) => VariableEdit { overwrite, ..VariableEdit::set(value.into()) },
+                    None => VariableEdit::remove(),
                 },
             };
             verbs.insert(name.clone(), verb);
@@ -499,7 +487,12 @@ impl Draft {
     }
 
     /// The difference that the server has reported for [`Self::verbs`].
-    pub(super) fn changes(&self, keys: EditedKeys, verbs: &BTreeMap<String, Verb>, old: &Fields) -> Vec<Change> {
+    pub(super) fn changes(
+        &self,
+        keys: EditedKeys,
+        verbs: &BTreeMap<String, VariableEdit>,
+        old: &Fields,
+    ) -> Vec<Change> {
         let lists = [
             (keys.added, Effect::Added),
             (keys.changed, Effect::Changed),
@@ -510,9 +503,9 @@ impl Draft {
         let mut changes = Vec::new();
         for (names, effect) in lists {
             for name in names {
-                let after = match verbs.get(&name) {
-                    Some(Verb::Set { value, .. }) => describe(value),
-                    _ => self.edits.get(&name).and_then(Edit::origin).unwrap_or_default().to_owned(),
+                let after = match verbs.get(&name).and_then(|verb| verb.value.as_ref()) {
+                    Some(value) => describe(value.expose()),
+                    None => self.edits.get(&name).and_then(Edit::origin).unwrap_or_default().to_owned(),
                 };
                 let before = old.get(&name).map_or("", |old| kind(old));
                 changes.push(Change { name, effect, before, after });
@@ -555,6 +548,8 @@ fn encode(name: &str, typed: &str, format: Format, old: Option<&RawValue>) -> Re
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const OLD: &str =

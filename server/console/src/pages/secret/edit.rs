@@ -4,12 +4,18 @@ use keyward_api::error::Code;
 use std::collections::BTreeMap;
 
 use askama::Template;
+use keyward_api::Nullable;
+use keyward_api::routes::secrets::ADD_VERSION;
+use keyward_api::secret_changes::AddVersionRequest;
+use keyward_api::secrets::AddedVersion;
+use keyward_api::variables::{BulkEdit, VariableEdit, VariableSource};
 use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::draft::{Change, Draft, Effect, Fields, Verb, differs};
+use super::draft::{Change, Draft, Effect, Fields, differs};
 use super::place::{SecretAddress, conflict, is_cas_mismatch, needs, version_param};
 use super::value::{self, with_ticket};
-use super::verbs::{self, Changes};
+use super::verbs;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
@@ -88,7 +94,7 @@ enum Write {
     /// The whole value, on Vault's paths or as a staged version.
     Whole(Fields),
     /// The server's edit of single variables.
-    Edit(Changes),
+    Edit(BulkEdit),
 }
 
 /// The write that a form asks for, given the secret as it is now.
@@ -155,7 +161,7 @@ impl Plan {
             keeps_others: !is_new && !context.has("replace"),
             is_narrow: false,
             has_all_values: !draft.takes_saved_value(),
-            write: Write::Edit(Changes::of(BTreeMap::new())),
+            write: Write::Edit(verbs::edit_of(BTreeMap::new())),
             changes: Vec::new(),
             origins: BTreeMap::new(),
             cas: None,
@@ -207,7 +213,7 @@ impl Plan {
             return Ok(true);
         }
 
-        let changes = Changes::of(variables.clone());
+        let changes = verbs::edit_of(variables.clone());
         let result = match verbs::preview(context, &self.place, &changes).await {
             // Only Vault's paths take very long numbers.
             Err(failure) if failure.is(Code::MALFORMED_JSON) && !draft.takes_saved_value() => return Ok(false),
@@ -233,7 +239,7 @@ impl Plan {
 
     /// Lets the server try to take back the last change.
     async fn prepare_undo(&mut self, context: &Context, draft: &Draft) -> Result<(), Failure> {
-        let changes = Changes::Undo { undo: true };
+        let changes = BulkEdit { undo: true, ..BulkEdit::default() };
         let result =
             verbs::require_done(verbs::preview(context, &self.place, &changes).await.map_err(explain_denial)?)?;
 
@@ -253,18 +259,18 @@ impl Plan {
     /// The sources of the copies, moves and undos among `variables`.
     fn origins_of(
         &self,
-        variables: &BTreeMap<String, Verb>,
+        variables: &BTreeMap<String, VariableEdit>,
         restored: &BTreeMap<String, u64>,
     ) -> BTreeMap<String, SavedValue> {
         let mut origins = BTreeMap::new();
         for (name, verb) in variables {
-            let Verb::Other(verb) = verb else { continue };
-            let undone = restored.get(name).map(|version| json!({ "version": version }));
-            let Some(source) = verb.get("copy").or(verb.get("move")).or(undone.as_ref()) else { continue };
+            let undone =
+                restored.get(name).map(|&number| VariableSource { version: Some(number), ..VariableSource::default() });
+            let Some(source) = verb.copy.as_ref().or(verb.move_from.as_ref()).or(undone.as_ref()) else { continue };
             let origin = SavedValue {
-                path: source["uri"].as_str().unwrap_or(&self.place.path).to_owned(),
-                version: source["version"].as_u64(),
-                name: source["key"].as_str().unwrap_or(name).to_owned(),
+                path: source.uri.as_ref().unwrap_or(&self.place.path).clone(),
+                version: source.version,
+                name: source.key.as_ref().unwrap_or(name).clone(),
             };
             origins.insert(name.clone(), origin);
         }
@@ -416,16 +422,21 @@ impl Plan {
                 return Ok((result.version.get().copied(), result.warnings));
             }
             Write::Whole(fields) if is_staged => {
-                let value = json_text(fields)?;
-                let expected = json!(self.cas);
-                let call = Call::post("secrets").segment(&self.place.required_id(context).await?).path("versions");
-                call.raw_body(format!(r#"{{"status":"PENDING","expected_version":{expected},"value":{value}}}"#))
+                let request = AddVersionRequest {
+                    value: raw_json(fields)?.into(),
+                    status: "PENDING".to_owned(),
+                    expected_version: self.cas.into(),
+                    expires_at: Nullable::Absent,
+                };
+                let call = Call::exact(&ADD_VERSION, [&self.place.required_id(context).await?], &request)?;
+                let added: AddedVersion = context.decode(with_ticket(context, call)?).await?;
+                return Ok((Some(added.version), Vec::new()));
             }
             Write::Whole(fields) => write_call(&self.place, fields, self.cas)?,
         };
 
         let body = context.send(with_ticket(context, call)?).await?;
-        Ok((body["version"].as_u64().or_else(|| body["data"]["version"].as_u64()), Vec::new()))
+        Ok((body["data"]["version"].as_u64(), Vec::new()))
     }
 
     fn conflict(&self) -> Failure {
@@ -547,5 +558,9 @@ pub(super) fn write_call(place: &SecretAddress, fields: &Fields, cas: Option<u64
 }
 
 pub(super) fn json_text(fields: &Fields) -> Result<String, Failure> {
-    serde_json::to_string(fields).map_err(|_| Failure::invalid("The value cannot be written as JSON."))
+    Ok(Box::<str>::from(raw_json(fields)?).into())
+}
+
+fn raw_json(fields: &Fields) -> Result<Box<RawValue>, Failure> {
+    to_raw_value(fields).map_err(|_| Failure::invalid("The value cannot be written as JSON."))
 }

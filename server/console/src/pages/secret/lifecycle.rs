@@ -1,6 +1,9 @@
 //! Promoting, rolling back, deleting and undeleting. Each form names the state that the person saw.
 
 use keyward_api::error::Code;
+use keyward_api::kv::AliasMove;
+use keyward_api::routes::secrets::{GET_SECRET, MOVE_KV_ALIAS, SET_DESCRIPTION, SET_OWNER};
+use keyward_api::secret_changes::{DescriptionRequest, OwnerRequest};
 use keyward_model::Timestamp;
 use serde_json::{Value, json};
 
@@ -28,9 +31,13 @@ pub(super) async fn move_alias(context: &Context) -> Outcome {
     let alias = context.param("alias");
     let version = version(context)?;
     let expected = version_param(context, "expected")?;
-    let path = place.api("aliases");
-    let body = json!({"alias": alias, "version": version, "expected_previous_version": expected});
-    context.send(Call::post(&path).body(body)).await.map_err(|failure| {
+    if !place.is_versioned {
+        return Err(Failure::invalid("This mount keeps no versions."));
+    }
+
+    let call = MOVE_KV_ALIAS.at(place.parts(), &AliasMove::new(alias, version, expected));
+    let path = call.request.path();
+    context.call(call).await.map_err(|failure| {
         if failure.is(Code::ALIAS_CAS_MISMATCH) {
             return conflict(format!("The alias “{alias}” has moved since you opened this page."), RELOAD);
         }
@@ -133,16 +140,13 @@ async fn is_readable(context: &Context, place: &SecretAddress, version: u64) -> 
 /// Sets the owner or the description, whichever the form has.
 pub(super) async fn set_details(context: &Context) -> Outcome {
     let place = SecretAddress::of(context).await?;
-    let (attribute, body) = if context.params("owner").is_empty() {
-        ("description", json!({ "description": context.given("description") }))
-    } else {
-        ("owner", json!({ "ownerTeam": context.typed("owner") }))
-    };
+    let is_owner = !context.params("owner").is_empty();
+    let attribute = if is_owner { "owner" } else { "description" };
     let id = place.required_id(context).await?;
 
     if !context.params("was").is_empty() {
-        let present = if attribute == "owner" {
-            text(&context.send(Call::get("secrets").segment(&id)).await?["ownerTeam"])
+        let present = if is_owner {
+            context.call(GET_SECRET.at([&id], &())).await?.owner_team.unwrap_or_default()
         } else {
             text(&place.metadata(context).await?.unwrap_or_default()["custom_metadata"]["description"])
         };
@@ -152,8 +156,14 @@ pub(super) async fn set_details(context: &Context) -> Outcome {
         }
     }
 
-    let call = Call::put("secrets").segment(&id).path(attribute).body(body);
-    context.send(call).await.map_err(|failure| needs(failure, "update", &place.api("metadata")))?;
+    let saved = if is_owner {
+        let request = OwnerRequest { owner_team: context.typed("owner").to_owned() };
+        context.call(SET_OWNER.at([&id], &request)).await.map(drop)
+    } else {
+        let request = DescriptionRequest { description: context.given("description").into() };
+        context.call(SET_DESCRIPTION.at([&id], &request)).await.map(drop)
+    };
+    saved.map_err(|failure| needs(failure, "update", &place.api("metadata")))?;
     Ok(Reply::done(place.link("secret"), format!("The {attribute} is saved.")))
 }
 

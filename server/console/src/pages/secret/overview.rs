@@ -1,9 +1,12 @@
 //! The page of one secret.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
-use keyward_api::kv::Aliases;
 use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
+use keyward_api::routes::secrets::{GET_SECRET, LIST_ALIASES, LIST_VERSIONS};
+use keyward_api::secrets::{SecretMetadata, VersionMetadata};
 use serde_json::Value;
 
 use super::place::{SecretAddress, optional, version_param};
@@ -85,7 +88,7 @@ impl Rights {
 
         // Without the metadata the API explains nothing, so a rule may still permit the read.
         let read = !lacks_access || !read_metadata;
-        let only_names = !read && verbs::names(context, place).await.is_ok_and(|result| result.is_done());
+        let only_names = !read && verbs::names(context, &place.path).await.is_ok_and(|result| result.is_done());
         let rotate = if update == move_aliases { update } else { context.may_try("rotate", uri).await };
         let set_owner = describe && (remove || context.may_try("owner_update", uri).await);
 
@@ -122,19 +125,18 @@ struct Details {
 }
 
 impl Details {
-    fn new(metadata: &Value, native: &Value) -> Self {
+    fn new(metadata: &Value, native: Option<&SecretMetadata>) -> Self {
         let custom = &metadata["custom_metadata"];
         let labels = custom.as_object().into_iter().flatten();
-        let labels = labels.filter(|(name, _)| native.is_null() || !ATTRIBUTE_LABELS.contains(&name.as_str()));
+        let labels = labels.filter(|(name, _)| native.is_none() || !ATTRIBUTE_LABELS.contains(&name.as_str()));
         let labels = labels.filter(|(name, _)| *name != "description");
-        let level = native["classification"].as_u64().and_then(|level| usize::try_from(level).ok());
 
         Self {
             description: text(&custom["description"]),
-            owner: text(&native["ownerTeam"]),
-            classification: level.and_then(|level| CLASSIFICATIONS.get(level).copied()),
-            is_egress_only: native["egressOnly"] == true,
-            is_editable: !native.is_null(),
+            owner: native.and_then(|native| native.owner_team.clone()).unwrap_or_default(),
+            classification: native.and_then(|native| CLASSIFICATIONS.get(usize::from(native.classification)).copied()),
+            is_egress_only: native.is_some_and(|native| native.egress_only),
+            is_editable: native.is_some(),
             labels: labels.map(|(name, value)| (name.clone(), text(value))).collect(),
             changed: Time::relative(&text(&metadata["updated_time"])),
             changed_by: text(&metadata["last_updated_by"]["actor"]),
@@ -233,10 +235,10 @@ pub(super) async fn page(context: &Context) -> Outcome {
     }
 
     let has_native = metadata.is_some() && place.is_own();
-    let (aliases, native, native_versions) =
-        if has_native { native_metadata(context, &place).await? } else { Default::default() };
+    let native = if has_native { Native::read(context, &place).await? } else { Native::default() };
 
-    let all = metadata.as_ref().map(|metadata| timeline::entries(metadata, &aliases, &native_versions, context.now()));
+    let all =
+        metadata.as_ref().map(|metadata| timeline::entries(metadata, &native.aliases, &native.versions, context.now()));
     let mut entries = all.transpose()?.unwrap_or_default();
     let current = metadata.as_ref().and_then(|metadata| metadata["current_version"].as_u64()).filter(|n| *n > 0);
     let chosen = version_param(context, "version")?.filter(|chosen| place.is_versioned && Some(*chosen) != current);
@@ -252,7 +254,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         _ => None,
     };
 
-    let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
+    let details = metadata.as_ref().map(|metadata| Details::new(metadata, native.secret.as_ref()));
     let read_egress = GET_EGRESS_RULES_AT_PATH.at([&place.path], &());
     let egress = read_egress.request.path();
     let wanted = [
@@ -299,22 +301,29 @@ pub(super) async fn page(context: &Context) -> Outcome {
         .reply())
 }
 
-/// The aliases, and the native API's metadata and versions; those are null if it cannot name the secret.
-async fn native_metadata(context: &Context, place: &SecretAddress) -> Result<(Aliases, Value, Value), Failure> {
-    let body = place.aliases(context).await?;
-    let aliases = keyward_api::parse(&body)?;
-    let Some(id) = place.id(context, &body).await? else { return Ok((aliases, Value::Null, Value::Null)) };
-    let secret = || Call::get("secrets").segment(&id);
-    let aliases =
-        if body.is_null() { native_aliases(&or_null(context, secret().path("aliases")).await?) } else { aliases };
-    Ok((aliases, or_null(context, secret()).await?, or_null(context, secret().path("versions")).await?))
+/// The parts of the metadata that Vault's path lacks. Each is empty if the person cannot get it.
+#[derive(Default)]
+struct Native {
+    aliases: BTreeMap<String, u64>,
+    secret: Option<SecretMetadata>,
+    versions: Vec<VersionMetadata>,
 }
 
-async fn or_null(context: &Context, call: Call) -> Result<Value, Failure> {
-    Ok(optional(context.send(call).await)?.unwrap_or_default())
-}
+impl Native {
+    async fn read(context: &Context, place: &SecretAddress) -> Result<Self, Failure> {
+        let by_path = place.aliases(context).await?;
+        let Some(id) = place.id(context, by_path.as_ref()).await? else {
+            return Ok(Self { aliases: by_path.unwrap_or_default().aliases, ..Self::default() });
+        };
 
-fn native_aliases(body: &Value) -> Aliases {
-    let listed = body["aliases"].as_object().into_iter().flatten();
-    Aliases { aliases: listed.map(|(name, one)| (name.clone(), one["version"].as_u64())).collect() }
+        let aliases = if let Some(found) = by_path {
+            found.aliases
+        } else {
+            let by_id = optional(context.call(LIST_ALIASES.at([&id], &())).await)?.unwrap_or_default();
+            by_id.aliases.into_iter().map(|(name, target)| (name, target.version)).collect()
+        };
+        let secret = optional(context.call(GET_SECRET.at([&id], &())).await)?;
+        let versions = optional(context.call(LIST_VERSIONS.at([&id], &())).await)?.unwrap_or_default().versions;
+        Ok(Self { aliases, secret, versions })
+    }
 }

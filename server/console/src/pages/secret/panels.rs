@@ -6,18 +6,19 @@ use askama::Template;
 use keyward_api::egress::{Rule, RuleList, RuleStatus};
 use keyward_api::explanations::PermittedSubject;
 use keyward_api::questions::WhoCanRequest;
-use keyward_api::readers::{SecretReaders, VersionReader};
+use keyward_api::readers::VersionReader;
 use keyward_api::rotations::Rotation;
 use keyward_api::rotations::{LATEST, StatusQuery};
 use keyward_api::routes::execute::GET_EGRESS_RULES_AT_PATH;
 use keyward_api::routes::policies::WHO_CAN;
 use keyward_api::routes::rotations::{GET_ROTATION, GET_SCHEDULE};
+use keyward_api::routes::secrets::LIST_READERS;
 use keyward_api::schedules::ScheduleAddress;
 use keyward_api::schedules::{Deadline, RotationStatus, Schedule, ScheduleStatus};
 use serde_json::json;
 
 use super::place::{SecretAddress, optional};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::access::Denied;
 use crate::pages::access::listing::text;
@@ -60,7 +61,7 @@ pub(super) async fn readers(context: &Context) -> Outcome {
         return note;
     }
 
-    let all: SecretReaders = context.data(Call::get("sys/readers").path(&place.path)).await?;
+    let all = context.call(LIST_READERS.at([&place.path], &())).await?;
     let mut subjects = Vec::<VersionReader>::new();
     let mut positions = BTreeMap::new();
     let mut recent = BTreeMap::<u64, (Vec<&str>, usize)>::new();

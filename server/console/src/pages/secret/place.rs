@@ -1,7 +1,10 @@
 //! The mount and name of a secret, and the calls that every page of it needs.
 
 use keyward_api::error::Code;
+use keyward_api::kv::Aliases;
 use keyward_api::mounts::MountInfo;
+use keyward_api::routes::secrets::{LIST_KV_ALIASES, LIST_SECRETS};
+use keyward_api::secrets::FolderQuery;
 use keyward_model::secret_uri;
 use serde_json::Value;
 
@@ -151,23 +154,28 @@ impl SecretAddress {
         context.send(Call::get(&self.api("metadata"))).await.is_err_and(|failure| failure.is_absent())
     }
 
-    /// The `data` of the aliases; null if the person may not read them.
-    pub(super) async fn aliases(&self, context: &Context) -> Result<Value, Failure> {
-        let path = self.api("aliases");
-        if !context.may("read", &path).await {
-            return Ok(Value::Null);
+    /// The mount and the name, as the wildcards of a route.
+    pub(super) fn parts(&self) -> [&str; 2] {
+        [&self.mount, &self.name]
+    }
+
+    /// The aliases, unless the person may not read them.
+    pub(super) async fn aliases(&self, context: &Context) -> Result<Option<Aliases>, Failure> {
+        let call = LIST_KV_ALIASES.at(self.parts(), &());
+        if !context.may("read", &call.request.path()).await {
+            return Ok(None);
         }
-        Ok(optional(context.send(Call::get(&path)).await)?.unwrap_or_default()["data"].take())
+        optional(context.call(call).await)
     }
 
     /// The id for the native API, from the aliases or else from the list of the folder.
-    pub(super) async fn id(&self, context: &Context, aliases: &Value) -> Result<Option<String>, Failure> {
+    pub(super) async fn id(&self, context: &Context, aliases: Option<&Aliases>) -> Result<Option<String>, Failure> {
         if !self.is_own() {
             return Ok(None);
         }
         let Some(uri) = self.uri() else { return Ok(None) };
-        if let Some(id) = aliases["secret_id"].as_str() {
-            return Ok(Some(id.to_owned()));
+        if let Some(aliases) = aliases {
+            return Ok(Some(aliases.secret_id.clone()));
         }
 
         let metadata = self.api("metadata");
@@ -182,10 +190,10 @@ impl SecretAddress {
         after.extend(last.filter(char::is_ascii_graphic).into_iter().flat_map(|last| [last, '~', '~']));
 
         let prefix = uri.rsplit_once('/').map(|(prefix, _)| format!("{prefix}/")).unwrap_or_default();
-        let call = Call::get("secrets").query("prefix", prefix).query("after", after).query("limit", NEIGHBOURS_MAX);
-        let list = optional(context.send(call).await)?.unwrap_or_default();
-        let entry = list["secrets"].as_array().into_iter().flatten().find(|entry| entry["uri"] == uri);
-        Ok(entry.and_then(|entry| entry["secretId"].as_str()).map(str::to_owned))
+        let after = Some(after).filter(|after| !after.is_empty());
+        let call = LIST_SECRETS.with(&FolderQuery { prefix, after, limit: Some(NEIGHBOURS_MAX) });
+        let page = optional(context.call(call).await)?.unwrap_or_default();
+        Ok(page.secrets.into_iter().find(|entry| entry.uri == uri).and_then(|entry| entry.secret_id))
     }
 
     /// The id for a change by the native API.
@@ -193,7 +201,7 @@ impl SecretAddress {
         if !self.is_own() || self.uri().is_none() {
             return Err(Failure::invalid("This needs a secret with a URI, in a KV version 2 mount of this server."));
         }
-        self.id(context, &self.aliases(context).await?).await?.ok_or_else(|| {
+        self.id(context, self.aliases(context).await?.as_ref()).await?.ok_or_else(|| {
             let hint =
                 format!("It needs read on {}, or list on the folder and read on the metadata.", self.api("aliases"));
             Failure::denied("The id of the secret was not found.").with_hint(hint)

@@ -1,6 +1,9 @@
 //! The versions of a secret, with their aliases and states.
 
-use keyward_api::kv::{Aliases, SecretMetadata};
+use std::collections::BTreeMap;
+
+use keyward_api::kv::SecretMetadata;
+use keyward_api::secrets::VersionMetadata;
 use keyward_model::{OrderBy as _, Timestamp};
 use serde_json::Value;
 
@@ -58,24 +61,23 @@ impl Entry {
 /// Joins Vault's metadata with the aliases and the native list of versions, which may be empty. The newest is first.
 pub(super) fn entries(
     metadata: &Value,
-    aliases: &Aliases,
-    native: &Value,
+    aliases: &BTreeMap<String, u64>,
+    native: &[VersionMetadata],
     now: Timestamp,
 ) -> Result<Vec<Entry>, keyward_api::ParseError> {
     let current = metadata["current_version"].as_u64();
-    let native = native["versions"].as_array().into_iter().flatten();
-    let native: std::collections::BTreeMap<_, _> =
-        native.filter_map(|one| Some((one["version"].as_u64()?, one))).collect();
+    let native: BTreeMap<_, _> = native.iter().map(|one| (one.version, one)).collect();
     let has_passed = |time: &str| Timestamp::parse_expiry(time).is_some_and(|time| time <= now);
     let SecretMetadata { versions } = keyward_api::parse(metadata)?;
     let entries = versions.into_iter().filter_map(|(number, version)| {
         let number: u64 = number.parse().ok()?;
-        let detail = |name: &str| native.get(&number).and_then(|one| one[name].as_str()).unwrap_or_default();
+        let detail = native.get(&number);
+        let has_expired = detail.and_then(|one| one.expires_at.as_deref()).is_some_and(has_passed);
         let is_current = current == Some(number);
-        let state = match detail("status") {
+        let state = match detail.map_or("", |one| one.status.as_str()) {
             _ if version.destroyed => State::Destroyed,
             _ if version.disabled => State::Disabled,
-            _ if has_passed(&version.deletion_time) && has_passed(detail("expiresAt")) => State::Expired,
+            _ if has_passed(&version.deletion_time) && has_expired => State::Expired,
             _ if has_passed(&version.deletion_time) => State::Deleted,
             "DISABLED" => State::Disabled,
             _ if is_current => State::Current,
@@ -83,7 +85,7 @@ pub(super) fn entries(
             _ => State::Earlier,
         };
 
-        let others = aliases.aliases.iter().filter(|(name, to)| **to == Some(number) && *name != "current");
+        let others = aliases.iter().filter(|(name, to)| **to == number && *name != "current");
         let names = is_current.then(|| "current".to_owned()).into_iter().chain(others.map(|(name, _)| name.clone()));
         let will_end = state.is_readable() && !version.deletion_time.is_empty();
 
@@ -117,8 +119,11 @@ mod tests {
             "5": {"destroyed": true}, "6": {"deletion_time": past}, "7": {"deletion_time": past}, "8": {},
             "9": {"deletion_time": future}, "10": {},
         }});
-        let aliases = keyward_api::parse(&json!({"aliases": {"blue": 9, "current": 9, "next": 10}})).unwrap();
-        let native = json!({"versions": [{"version": 6, "expiresAt": past}, {"version": 10, "status": "PENDING"}]});
+        let aliases = keyward_api::parse(&json!({"blue": 9, "current": 9, "next": 10})).unwrap();
+        let native = [
+            VersionMetadata { version: 6, expires_at: Some(past.into()), ..VersionMetadata::default() },
+            VersionMetadata { version: 10, status: "PENDING".into(), ..VersionMetadata::default() },
+        ];
         let entries =
             entries(&metadata, &aliases, &native, Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap()).unwrap();
         let states: Vec<_> = entries.iter().map(|entry| entry.state.name()).collect();

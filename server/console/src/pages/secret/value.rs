@@ -1,6 +1,8 @@
 //! Reads of a value. Only POST routes make them, and the API records each.
 
 use keyward_api::error::Code;
+use keyward_api::reads::{ReadRequest, SecretValue};
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_model::secret_uri::{self, Form, SecretUri};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -20,11 +22,10 @@ pub(super) struct Read {
     pub(super) version: Option<u64>,
 }
 
-/// The native API and KV version 1 have the fields in `data`; KV version 2 nests that once more.
+/// KV version 1 has the fields in `data`; KV version 2 nests that once more.
 #[derive(Deserialize)]
 struct Body<T> {
     data: T,
-    version: Option<u64>,
     #[serde(default)]
     metadata: Value,
 }
@@ -51,24 +52,30 @@ pub(super) async fn read(
     let call = match &uri {
         Some(uri) => {
             let selector = if version.is_empty() { "" } else { "?version=" };
-            let mut body = json!({ "uri": format!("{uri}{selector}{version}") });
-            if !purpose.is_empty() {
-                body["purpose"] = purpose.into();
-            }
-            Call::post("secrets/read").body(body)
+            let purpose = Some(purpose).filter(|purpose| !purpose.is_empty());
+            Call::to_route(&READ_SECRET.with(&ReadRequest::of(format!("{uri}{selector}{version}"), purpose)).request)
         }
         None if purpose.is_empty() => Call::get(&place.api("data")).query("version", version),
         None => return Err(Failure::invalid("A purpose cannot be stated for this secret, because it has no URI.")),
     };
 
     let body = context.send_raw(with_ticket(context, call)?).await?;
-    let parsed = if uri.is_none() && place.is_versioned {
-        serde_json::from_slice::<Body<Body<Fields>>>(&body).map(|body| body.data)
+    let read = if uri.is_some() { of_native(&body) } else { of_vault(&body, place.is_versioned) };
+    read.ok_or_else(|| Failure::new(http::StatusCode::BAD_GATEWAY, "The store's response has no value."))
+}
+
+fn of_native(body: &[u8]) -> Option<Read> {
+    let SecretValue { version, data, .. } = serde_json::from_slice(body).ok()?;
+    Some(Read { version, fields: data?.into_iter().map(|(name, value)| (name, value.expose().to_owned())).collect() })
+}
+
+fn of_vault(body: &[u8], is_versioned: bool) -> Option<Read> {
+    let body: Body<Fields> = if is_versioned {
+        serde_json::from_slice::<Body<_>>(body).ok()?.data
     } else {
-        serde_json::from_slice::<Body<Fields>>(&body)
+        serde_json::from_slice(body).ok()?
     };
-    let body = parsed.map_err(|_| Failure::new(http::StatusCode::BAD_GATEWAY, "The store's response has no value."))?;
-    Ok(Read { version: body.version.or_else(|| body.metadata["version"].as_u64()), fields: body.data })
+    Some(Read { version: body.metadata["version"].as_u64(), fields: body.data })
 }
 
 /// Reads one field. The result lacks it if that version does.

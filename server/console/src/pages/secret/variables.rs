@@ -95,7 +95,7 @@ pub(super) async fn names(context: &Context) -> Outcome {
 
 /// The server's list of names in the form of `subkeys`, which also tells empty values. `None` if it is refused.
 async fn bare_names(context: &Context, place: &SecretAddress) -> Option<Result<Value, Failure>> {
-    let result = verbs::names(context, place).await.ok()?;
+    let result = verbs::names(context, &place.path).await.ok()?;
     let is_absent = result.deleted || Code::SECRET_NOT_FOUND.matches(result.code.as_deref());
     if !is_absent && !result.is_done() {
         return None;
@@ -124,7 +124,7 @@ pub(super) async fn history(context: &Context) -> Outcome {
     }
 
     let changes = changes.iter().map(|change| {
-        let author = change.author.as_ref().and_then(|author| author["actor"].as_str()).map(crate::view::person);
+        let author = change.author.as_ref().map(|author| crate::view::person(&author.actor));
         let replaced =
             all.iter().filter(|other| change.added && other.version == change.version && other.change == "removed");
         json!({

@@ -6,84 +6,53 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use keyward_api::bulk::OperationResult;
-use keyward_api::variables::{Existing, VariableChange};
-use serde::Serialize;
-use serde_json::json;
+use keyward_api::bulk::{BulkResponse, OperationResult};
+use keyward_api::bulk_operations::{BulkOperation, BulkRequest};
+use keyward_api::routes::bulk::RUN_BULK;
+use keyward_api::variables::{BulkEdit, BulkHistory, BulkNames, Existing, VariableChange, VariableEdit};
 
-use super::draft::{Verb, is_empty};
+use super::draft::is_empty;
 use super::place::SecretAddress;
 use super::value::with_ticket;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 
-/// The changes of one secret's variables, which become one version.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(super) enum Changes {
-    /// An addition whose name exists keeps the present value.
-    Variables { variables: BTreeMap<String, Verb>, existing: Existing },
-    /// Takes back the last change whole.
-    Undo { undo: bool },
+/// The changes of one secret's variables, which become one version. An addition whose name exists keeps the present
+/// value.
+pub(super) fn edit_of(variables: BTreeMap<String, VariableEdit>) -> BulkEdit {
+    BulkEdit { existing: Some(Existing::Keep), ..BulkEdit::of(variables) }
 }
 
-impl Changes {
-    pub(super) const fn of(variables: BTreeMap<String, Verb>) -> Self {
-        Self::Variables { variables, existing: Existing::Keep }
-    }
-
-    /// Whether the review has named all the harm. It names each empty value, but no program that a new name locks out.
-    fn is_forced(&self) -> bool {
-        let Self::Variables { variables, .. } = self else { return false };
-        let empties = variables.values().any(|verb| matches!(verb, Verb::Set { value, .. } if is_empty(value)));
-        let renames = variables.values().any(|verb| matches!(verb, Verb::Other(verb) if verb.get("move").is_some()));
-        empties && !renames
-    }
-}
-
-#[derive(Serialize)]
-struct Edit<'a> {
-    op: &'static str,
-    uri: &'a str,
-    #[serde(flatten)]
-    changes: &'a Changes,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expected_version: Option<u64>,
-    dry_run: bool,
-}
-
-#[derive(Serialize)]
-struct Batch<'a, T> {
-    operations: [T; 1],
-    #[serde(skip_serializing_if = "str::is_empty")]
-    purpose: &'a str,
-    force: bool,
+/// Whether the review has named all the harm. It names each empty value, but no program that a new name locks out.
+fn is_forced(edit: &BulkEdit) -> bool {
+    let empties = edit.variables.values().filter_map(|verb| verb.value.as_ref()).any(|value| is_empty(value.expose()));
+    let renames = edit.variables.values().any(|verb| verb.move_from.is_some());
+    empties && !renames
 }
 
 /// Asks what an edit would do. The result can be a failure, and its version is the current one.
 pub(super) async fn preview(
     context: &Context,
     place: &SecretAddress,
-    changes: &Changes,
+    changes: &BulkEdit,
 ) -> Result<OperationResult, Failure> {
-    let edit = Edit { op: "edit", uri: &place.path, changes, expected_version: None, dry_run: true };
-    run(context, Call::post("bulk"), edit, false).await
+    run(context, BulkEdit { uri: place.path.clone(), dry_run: true, ..changes.clone() }.into(), false).await
 }
 
 /// Makes an edit.
 pub(super) async fn edit(
     context: &Context,
     place: &SecretAddress,
-    changes: &Changes,
+    changes: &BulkEdit,
     expected_version: Option<u64>,
 ) -> Result<OperationResult, Failure> {
-    let edit = Edit { op: "edit", uri: &place.path, changes, expected_version, dry_run: false };
-    require_done(run(context, Call::post("bulk"), edit, changes.is_forced()).await?)
+    let edit = BulkEdit { uri: place.path.clone(), expected_version, ..changes.clone() };
+    require_done(run(context, edit.into(), is_forced(changes)).await?)
 }
 
-/// The names of the variables, with the last change of each. The result can be a failure.
-pub(super) async fn names(context: &Context, place: &SecretAddress) -> Result<OperationResult, Failure> {
-    run(context, Call::ask("bulk"), json!({ "op": "names", "uri": place.path }), false).await
+/// The names of the variables of `mount/path`, with the last change of each. The result can be a failure.
+pub(crate) async fn names(context: &Context, path: &str) -> Result<OperationResult, Failure> {
+    run(context, BulkNames { uri: path.to_owned() }.into(), false).await
 }
 
 /// The changes of one variable, or of all, with the newest first.
@@ -92,12 +61,8 @@ pub(super) async fn history(
     place: &SecretAddress,
     key: Option<&str>,
 ) -> Result<Vec<VariableChange>, Failure> {
-    let mut operation = json!({ "op": "history", "uri": place.path });
-    if let Some(key) = key {
-        operation["key"] = key.into();
-    }
-
-    let result = require_done(run(context, Call::ask("bulk"), operation, false).await?)?;
+    let operation = BulkHistory { uri: place.path.clone(), key: key.map(str::to_owned) };
+    let result = require_done(run(context, operation.into(), false).await?)?;
     Ok(result.history.unwrap_or_default())
 }
 
@@ -114,15 +79,12 @@ pub(super) fn require_done(result: OperationResult) -> Result<OperationResult, F
     Err(Failure { code, body, ..Failure::new(status, message) })
 }
 
-async fn run(
-    context: &Context,
-    call: Call,
-    operation: impl Serialize,
-    force: bool,
-) -> Result<OperationResult, Failure> {
-    let batch = Batch { operations: [operation], purpose: context.typed("purpose"), force };
-    let body = serde_json::to_string(&batch).map_err(|_| Failure::invalid("The change cannot be written as JSON."))?;
-
-    let response = context.send(with_ticket(context, call.raw_body(body))?).await?;
-    Ok(keyward_api::parse(&response["results"][0])?)
+/// Sends one operation with the purpose and the ticket of the form. The result can be a failure.
+pub(super) async fn run(context: &Context, operation: BulkOperation, force: bool) -> Result<OperationResult, Failure> {
+    let changes = !matches!(operation, BulkOperation::Names(_) | BulkOperation::History(_));
+    let request = BulkRequest { purpose: context.given("purpose"), force, ..BulkRequest::of([operation]) };
+    let mut call = Call::exact(&RUN_BULK, [], &request)?;
+    call.changes = changes;
+    call.is_guarded = changes;
+    Ok(context.decode::<BulkResponse>(with_ticket(context, call)?).await?.only()?)
 }

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use keyward_api::bulk::OperationResult;
-use serde_json::json;
-
 use super::matrix::{Column, Matrix, State};
-use crate::call::Call;
 use crate::context::Context;
+use crate::pages::secret::variable_names;
 
 /// Secrets of one table whose keys are read. The others say that they were not compared.
 const KEY_READS_MAX: usize = 150;
@@ -44,8 +41,6 @@ pub(super) async fn compare(context: &Context, matrix: &mut Matrix<'_>) {
 }
 
 async fn read(context: &Context, column: &Column<'_>, name: &str) -> Option<BTreeSet<String>> {
-    let operation = json!({ "op": "names", "uri": format!("{}{name}", column.path) });
-    let response = context.send(Call::ask("bulk").body(json!({ "operations": [operation] }))).await.ok()?;
-    let result: OperationResult = keyward_api::parse(&response["results"][0]).ok()?;
+    let result = variable_names(context, &format!("{}{name}", column.path)).await.ok()?;
     Some(result.names.filter(|_| !result.deleted)?.into_iter().map(|name| name.key).collect())
 }
