@@ -8,6 +8,7 @@ use keyward_api::route::Call;
 use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::engines::{CHECK_DATABASE_PASSWORDS, GET_ENGINES, PROBE_SERVICES};
 use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
@@ -21,7 +22,6 @@ use crate::shared::responses::{read_or_default, seal_status};
 
 /// A cluster has at most 9 members, and some that join or leave.
 const NODES_MAX: usize = 32;
-const PASSWORDS: &str = "sys/database-passwords";
 
 /// Queries the client's server, and with the settings of `for_members` all members that it lists.
 pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
@@ -38,15 +38,16 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
     if has_token && let Some(source) = source.as_ref().or(entry.is_unsealed().then_some(client)) {
         survey.cluster = message(&mut survey, source, &LIST_CLUSTER_MEMBERS.with(&())).unwrap_or_default();
         if entry.knows_leader() {
+            let passwords = CHECK_DATABASE_PASSWORDS.with(&());
             if entry.seal.resumed {
-                survey.passwords = data(&mut survey, source, PASSWORDS).unwrap_or_default();
+                survey.passwords = message(&mut survey, source, &passwords).unwrap_or_default();
             } else if entry.seal.is_recovered() {
-                survey.passwords = optional_data(&mut survey, source, PASSWORDS, &[], Check::Data).unwrap_or_default();
+                survey.passwords = optional_message(&mut survey, source, &passwords, Check::Data).unwrap_or_default();
             }
 
             survey.backups = message(&mut survey, source, &GET_BACKUP_STATUS.with(&BackupStatusQuery::default()));
             survey.seals = message(&mut survey, source, &LIST_SEALS.with(&())).unwrap_or_default();
-            let services = source.get_data("sys/services", &[]);
+            let services = source.find(&PROBE_SERVICES.with(&()));
             survey.services = services.map_err(|error| failure(&error.into())).transpose();
             survey.credentials = optional_message(
                 &mut survey,
@@ -57,7 +58,7 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
             survey.incidents =
                 optional_data(&mut survey, source, "sys/incidents", &[("open", "true")], Check::Incidents);
             survey.engines =
-                optional_data(&mut survey, source, keyward_api::engines::PATH, &[], Check::Rules).unwrap_or_default();
+                optional_message(&mut survey, source, &GET_ENGINES.with(&()), Check::Rules).unwrap_or_default();
         }
     }
 
@@ -86,13 +87,6 @@ pub(super) fn failed(address: &str, error: &CliError) -> Survey {
 /// Calls a route that the checks need, and notes a failure.
 fn message<T: DeserializeOwned>(survey: &mut Survey, client: &Client, call: &Call<T>) -> Option<T> {
     client.find(call).unwrap_or_else(|error| {
-        survey.errors.push(failure(&error.into()));
-        None
-    })
-}
-
-fn data<T: DeserializeOwned>(survey: &mut Survey, client: &Client, path: &str) -> Option<T> {
-    client.get_data(path, &[]).unwrap_or_else(|error| {
         survey.errors.push(failure(&error.into()));
         None
     })

@@ -11,6 +11,7 @@ use keyward_api::error::Code;
 use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::engines::{CHECK_DATABASE_PASSWORDS, GET_ENGINES};
 use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
 use keyward_model::OrderBy as _;
@@ -101,19 +102,21 @@ async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
     let seal = node.seal.clone();
     let mut passwords = keyward_api::backup::PasswordCheck::default();
     if seal.resumed || seal.is_recovered() {
-        let path = "sys/database-passwords";
-        passwords = read(context, true, path).await.inspect_err(|error| note(path, error)).unwrap_or_default();
+        let checked = context.call(CHECK_DATABASE_PASSWORDS.with(&())).await;
+        passwords =
+            checked.inspect_err(|error| note(CHECK_DATABASE_PASSWORDS.declaration.path, error)).unwrap_or_default();
     }
 
     let may_read_deadlines = context.may("read", DEADLINES).await;
     let call = LIST_DEADLINES.with(&DeadlinesQuery { quick: is_quick });
     let credentials = call_if(context, may_read_deadlines, call).await;
-    let engines = read(context, true, engines::PATH).await;
+    let engines = context.call(GET_ENGINES.with(&())).await;
 
     let mut gaps = Vec::new();
     let mut note_gap = |check, path: &str, failure: &Failure| gaps.push((check, convert(path, failure).gap(path)));
     let credentials = credentials.inspect_err(|error| note_gap(Check::Credentials, DEADLINES, error)).ok();
-    let engines = engines.inspect_err(|error| note_gap(Check::Rules, engines::PATH, error)).unwrap_or_default();
+    let engines =
+        engines.inspect_err(|error| note_gap(Check::Rules, GET_ENGINES.declaration.path, error)).unwrap_or_default();
 
     Ok(Survey {
         nodes: vec![node],

@@ -8,7 +8,7 @@ use keyward_api::routes::engines::{GET_MIGRATION, GET_STORE};
 use keyward_model::OrderBy as _;
 use serde_json::json;
 
-use super::{or_dash, read};
+use super::{call_if, or_dash};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::manage::form::Receipt;
@@ -161,11 +161,11 @@ async fn store(context: &Context, mount: &Mount) -> Store {
     let migration = store.migration_path();
     let [may_read_info, may_read_migration] = context.permits([("read", &info), ("read", &migration)]).await;
     if mount.entry.provider.is_some() {
-        store.info = Some(read(context, may_read_info, GET_STORE.at([store.name()], &())).await);
+        store.info = Some(call_if(context, may_read_info, GET_STORE.at([store.name()], &())).await);
     }
 
     if mount.is_kv() {
-        let status = read(context, may_read_migration, GET_MIGRATION.at([store.name()], &())).await;
+        let status = call_if(context, may_read_migration, GET_MIGRATION.at([store.name()], &())).await;
         store.migration =
             Some(status).filter(|status| !matches!(status, Ok(status) if status.state == MigrationState::None));
     }
