@@ -4,11 +4,13 @@ use keyward_api::backup::BackupStatusQuery;
 use keyward_api::cluster::Member;
 use keyward_api::deadlines::DeadlinesQuery;
 use keyward_api::error::{Code, Codes};
+use keyward_api::incidents::IncidentQuery;
 use keyward_api::route::Call;
 use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
 use keyward_api::routes::engines::{CHECK_DATABASE_PASSWORDS, GET_ENGINES, PROBE_SERVICES};
+use keyward_api::routes::incidents::LIST_INCIDENTS;
 use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Failure, Node, Survey};
 use keyward_model::{Clock as _, OrderBy as _, SystemClock};
@@ -55,8 +57,8 @@ pub(super) fn collect(client: &Client, for_members: &Client) -> Survey {
                 &LIST_DEADLINES.with(&DeadlinesQuery::default()),
                 Check::Credentials,
             );
-            survey.incidents =
-                optional_data(&mut survey, source, "sys/incidents", &[("open", "true")], Check::Incidents);
+            let open = IncidentQuery { after: None, open: true };
+            survey.incidents = optional_message(&mut survey, source, &LIST_INCIDENTS.with(&open), Check::Incidents);
             survey.engines =
                 optional_message(&mut survey, source, &GET_ENGINES.with(&()), Check::Rules).unwrap_or_default();
         }
@@ -88,20 +90,6 @@ pub(super) fn failed(address: &str, error: &CliError) -> Survey {
 fn message<T: DeserializeOwned>(survey: &mut Survey, client: &Client, call: &Call<T>) -> Option<T> {
     client.find(call).unwrap_or_else(|error| {
         survey.errors.push(failure(&error.into()));
-        None
-    })
-}
-
-/// Reads a path that the caller's policy may deny. A failure leaves `check` unknown.
-fn optional_data<T: DeserializeOwned>(
-    survey: &mut Survey,
-    client: &Client,
-    path: &str,
-    query: &[(&str, &str)],
-    check: Check,
-) -> Option<T> {
-    client.get_data(path, query).unwrap_or_else(|error| {
-        survey.gaps.push((check, failure(&error.into()).gap(path)));
         None
     })
 }
