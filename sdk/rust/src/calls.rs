@@ -8,7 +8,6 @@ use keyward_model::OsEntropy;
 use keyward_sdk::time::Backoff;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::session::Token;
 use crate::shared::Shared;
@@ -26,14 +25,6 @@ pub(crate) struct Data<T> {
 }
 
 impl Shared {
-    /// Adds the client's purpose to the body of a request, if it has one.
-    pub(crate) fn with_purpose(&self, mut body: Value) -> Value {
-        if let (Value::Object(members), Some(purpose)) = (&mut body, &self.settings.purpose) {
-            members.entry("purpose").or_insert_with(|| purpose.as_str().into());
-        }
-        body
-    }
-
     /// Makes a call with retries.
     pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         Ok(self.call_until(request, self.retry_deadline()).await?.0.body)
