@@ -135,6 +135,15 @@ impl Context {
         Ok(call.read(&self.send(Call::to_route(&call.request)).await?)?)
     }
 
+    /// Like [`Self::call`], with another token or with none.
+    pub(crate) async fn call_as<Out: DeserializeOwned>(
+        &self,
+        token: Option<&str>,
+        call: route::Call<Out>,
+    ) -> Result<Out, Failure> {
+        Ok(call.read(&self.send_as(token, Call::to_route(&call.request)).await?)?)
+    }
+
     /// Calls the API as the person of the session, and returns the body of the response; null if it has none.
     pub(crate) async fn send(&self, call: Call) -> Result<Value, Failure> {
         Ok(serde_json::from_slice(&self.send_raw(call).await?).unwrap_or_default())

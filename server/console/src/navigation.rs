@@ -1,7 +1,10 @@
 //! The sections of the console, and which of them a person can use.
 
+use keyward_api::envelope::ListQuery;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REPORT_ACCESS, SEARCH_DIRECTORY};
+use keyward_api::routes::tenants::LIST_TENANTS;
 
 use keyward_api::routes::audit::{CHECK_AUDIT_CHAINS, SEARCH_AUDIT};
 
@@ -102,7 +105,10 @@ pub(crate) async fn entries(context: &Context, page: &str) -> Vec<Entry> {
 async fn is_in_use(context: &Context, page: &str) -> bool {
     let (call, list) = match page {
         "egress" => (Call::get("sys/egress-rules"), "/data/lists/0"),
-        "tenants" => (Call::list("sys/tenants"), "/data/keys/0"),
+        "tenants" => {
+            let listed = context.call(LIST_TENANTS.with(&ListQuery { after: None, limit: Some(1) })).await;
+            return !listed.is_err_and(|failure| failure.is_absent());
+        }
         "grants" => {
             let administers = context.permits([("update", GRANTS), ("sudo", GRANTS)]).await == [true; 2];
             (Call::get("grants").query("all", if administers { "true" } else { "" }), "/grants/0")
@@ -133,7 +139,7 @@ const fn tab(label: &'static str, page: &'static str, rights: &'static [Right]) 
 const GRANTS: &str = "sys/authz/grants";
 const SEE_MOUNTS: Right = ("read", "sys/mounts");
 const SEE_RULES: Right = ("read", "sys/authz/policies");
-const SEE_PEOPLE: Right = ("read", "sys/directory/search");
+const SEE_PEOPLE: Right = ("read", SEARCH_DIRECTORY.declaration.path);
 
 const SEE_MEMBERS: Right = ("read", LIST_CLUSTER_MEMBERS.declaration.path);
 const SEE_SEALS: Right = ("read", LIST_SEALS.declaration.path);
@@ -146,7 +152,7 @@ const CLUSTER: Section = Section {
         tab("Members", "cluster", &[SEE_MEMBERS, SEE_SEALS, ("read", "sys/metrics")]),
         tab("Backups", "backups", &[("read", GET_BACKUP_STATUS.declaration.path)]),
         tab("Mounts and stores", "mounts", &[SEE_MOUNTS]),
-        tab("Tenants", "tenants", &[("list", "sys/tenants/")]),
+        tab("Tenants", "tenants", &[("list", LIST_TENANTS.declaration.path)]),
     ],
     others: &["mount"],
 };
@@ -206,7 +212,7 @@ const SECTIONS: &[Section] = &[
         tabs: &[
             tab("People", "people", &[SEE_PEOPLE, ("list", "identity/entity/name/")]),
             tab("Machines", "machines", &[SEE_PEOPLE]),
-            tab("Review", "access-review", &[("read", "sys/reports/access")]),
+            tab("Review", "access-review", &[("read", REPORT_ACCESS.declaration.path)]),
             tab("Groups", "groups", &[("list", "identity/group/name/")]),
         ],
         others: &["person", "group"],
@@ -216,7 +222,11 @@ const SECTIONS: &[Section] = &[
         group: "Team",
         icon: "M8 2l5 2v4c0 3-2 5-5 6-3-1-5-3-5-6V4z",
         tabs: &[
-            tab("Give access", "access", &[("update", "sys/access/allow"), ("read", "sys/access/entries")]),
+            tab(
+                "Give access",
+                "access",
+                &[("update", ALLOW_ACCESS.declaration.path), ("read", LIST_ACCESS_ENTRIES.declaration.path)],
+            ),
             tab("Policies", "policies", &[("list", "sys/policies/acl/")]),
             tab("Rules", "rules", &[SEE_RULES]),
             tab("Who can", "who-can", &[SEE_RULES]),

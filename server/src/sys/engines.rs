@@ -8,6 +8,7 @@ mod permits;
 
 use keyward_api::engines::{Engines, Login, UncoveredMount, UnmatchedPermit};
 use keyward_api::routes::engines::GET_ENGINES;
+use keyward_api::routes::tenants::LIST_TENANTS;
 use keyward_cedar::ResolvedResource;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -45,7 +46,9 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     if worker.app.tenant().is_default() && may_read("sys/metrics") {
-        engines.uncovered_mounts.extend(of_tenants(worker, rights.allows(Operation::List, "sys/tenants/")).await?);
+        engines
+            .uncovered_mounts
+            .extend(of_tenants(worker, rights.allows(Operation::List, LIST_TENANTS.declaration.path)).await?);
     }
 
     if may_read("sys/authz/policies") {

@@ -6,18 +6,20 @@ pub(super) mod wording;
 use std::collections::BTreeSet;
 
 use askama::Template;
+use keyward_api::Hidden;
 use keyward_api::approvals::{Answer, InboxQuery, Request};
+use keyward_api::mfa::Code;
 use keyward_api::policy_steps::ActivationRequest;
 use keyward_api::routes::approvals::{
     APPROVE_REQUEST, GET_INBOX_REQUEST, LIST_INBOX, REJECT_REQUEST, WITHDRAW_REQUEST,
 };
+use keyward_api::routes::mfa::VERIFY_MFA;
 use keyward_api::routes::policies::ACTIVATE_DRAFT;
 use keyward_model::Timestamp;
-use serde_json::json;
 
 pub(super) use self::wording::rejection;
 use self::wording::visible;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::paging::ROWS_MAX;
 use crate::reply::{Outcome, Page, Reply};
@@ -167,7 +169,7 @@ async fn answer(context: &Context) -> Outcome {
         _ => return Err(Failure::invalid("Approve, reject or withdraw the request.")),
     };
     if verb == "approve" && !context.typed("code").is_empty() {
-        context.send(Call::post("sys/mfa/verify").body(json!({ "code": context.typed("code") }))).await?;
+        context.call(VERIFY_MFA.with(&Code { code: Hidden::new(context.typed("code")) })).await?;
     }
 
     let request = context.call(route.at([context.param("id")], &answer)).await?;

@@ -155,12 +155,12 @@ impl Target {
         Self { kind: self.kind, mount: self.mount.clone(), name: name.to_owned() }
     }
 
-    /// Fills `{object}`, `{mount}` and `{name}` into an API path.
+    /// Fills `{object}`, `{mount}` and `{name}` into an API path. The wildcard of a declared route is the name.
     fn path(&self, template: &str) -> String {
         let fill = |segment: &str| match segment {
             "{object}" => format!("{}/{}", self.object_folder(), self.name),
             "{mount}" => self.mount.clone(),
-            "{name}" => self.name.clone(),
+            "{name}" | "*" | "**" => self.name.clone(),
             other => other.to_owned(),
         };
         template.split('/').map(fill).collect::<Vec<_>>().join("/")

@@ -6,12 +6,15 @@ mod members;
 mod person;
 mod review;
 
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, LIST_MACHINES, LIST_PEOPLE};
+
 use crate::routes::Route;
 
-pub(super) const PEOPLE: &str = "sys/people";
-pub(super) const MACHINES: &str = "sys/machines";
-pub(super) const ENTRIES: &str = "sys/access/entries";
-pub(super) const ALLOW: &str = "sys/access/allow";
+// Policies name these paths.
+pub(super) const PEOPLE: &str = LIST_PEOPLE.declaration.path;
+pub(super) const MACHINES: &str = LIST_MACHINES.declaration.path;
+pub(super) const ENTRIES: &str = LIST_ACCESS_ENTRIES.declaration.path;
+pub(super) const ALLOW: &str = ALLOW_ACCESS.declaration.path;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get("people", &members::people),

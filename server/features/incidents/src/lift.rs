@@ -6,7 +6,8 @@
 
 use keyward_api::incidents::{Incident, Item, ItemState};
 use keyward_api::routes::incidents as routes;
-use keyward_api::team::MemberResult;
+use keyward_api::routes::team::{INVITE_PERSON, ROTATE_MACHINE};
+use keyward_api::team::{InvitationRequest, MachineRotation};
 use keyward_approvals::changes::Change;
 use keyward_auth::approle::lifetime;
 use keyward_auth::members::Account;
@@ -18,7 +19,6 @@ use keyward_model::text::quoted;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::{AclRequest, Operation};
 use keyward_state::Draft;
-use serde_json::json;
 
 use crate::principal::{DENY_PATH, Principal};
 use crate::record::{Closure, LIFTED, Record, time};
@@ -132,19 +132,18 @@ async fn renew(run: &Run<'_>, party: &Party, lacks_password: bool, shown: &mut I
     }
 
     let member = party.id.map_or_else(|| party.name.clone(), |id| format!("id:{}", id.to_uuid()));
-    let (path, body, command) = if lacks_password {
-        (format!("sys/people/{member}/invite"), json!({ "reset": true }), "people invite -reset")
+    let (call, command) = if lacks_password {
+        (INVITE_PERSON.at([&member], &InvitationRequest { reset: true, fallback: false }), "people invite -reset")
     } else if let Some(ended) = ended {
         let until = ended.chosen_end.map(Timestamp::rfc3339);
-        (format!("sys/machines/{member}/rotate"), json!({ "until": until }), "machine rotate")
+        (ROTATE_MACHINE.at([&member], &MachineRotation { until, ..MachineRotation::default() }), "machine rotate")
     } else {
         return Ok(());
     };
 
     let command = format!("`keyward {command} {}`", quoted(&party.name));
-    match run.post(&shown.summary.id, &path, &body).await {
-        Ok((_, response)) => {
-            let mut login: MemberResult = keyward_api::parse(&response["data"])?;
+    match run.caller.call(run.worker, &call, &shown.summary.id).await {
+        Ok((_, mut login)) => {
             if login.member.second_factor.is_some() {
                 let reset = format!("`keyward mfa reset {}`", quoted(&party.name));
                 login.notes.push(format!("the second factor stays: if a thief has it or has set it, run {reset}"));

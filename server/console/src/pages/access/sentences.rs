@@ -1,8 +1,8 @@
 //! Entries in words, in place of the generated names of their rules.
 
-use keyward_api::team::{Entries, Entry};
+use keyward_api::routes::team::LIST_ACCESS_ENTRIES;
+use keyward_api::team::{Entry, EntryQuery};
 
-use crate::call::Call;
 use crate::context::Context;
 use crate::pages::team::ENTRIES;
 use crate::view::with_entries;
@@ -20,8 +20,8 @@ impl Sentences {
         if !context.may("read", ENTRIES).await {
             return Self::default();
         }
-        let call = Call::get(ENTRIES).query("path", path).query("limit", ENTRIES_MAX);
-        Self(context.data::<Entries>(call).await.unwrap_or_default().entries)
+        let query = EntryQuery { path: Some(path.to_owned()), limit: Some(ENTRIES_MAX), ..EntryQuery::default() };
+        Self(context.call(LIST_ACCESS_ENTRIES.with(&query)).await.unwrap_or_default().entries)
     }
 
     /// A text that names rules or documents, with "ann may read secret/app" for each entry among them.

@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use keyward_api::migration::{MigrationState, MigrationStatus};
 use keyward_api::mounts::{MountEntry, MountTable, StoreInfo};
 use keyward_api::routes::engines::{GET_MIGRATION, GET_STORE};
+use keyward_api::routes::tenants::LIST_TENANTS;
 use keyward_model::OrderBy as _;
 use serde_json::json;
 
@@ -73,7 +74,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let has_more = rows.len() > MOUNTS_PER_PAGE;
     rows.truncate(MOUNTS_PER_PAGE);
     let next = context.next_page(rows.last().filter(|_| has_more).map(|last| &last.path));
-    let [may_enable, sees_tenants] = context.permits([("update", "sys/mounts/secret"), ("list", "sys/tenants/")]).await;
+    let [may_enable, sees_tenants] =
+        context.permits([("update", "sys/mounts/secret"), ("list", LIST_TENANTS.declaration.path)]).await;
     let stores = Link::to("mount-stores").with("after", context.param("after"));
     let stores = context.tenant().is_empty().then_some(stores);
     let title = if stores.is_some() { "Mounts and stores" } else { "Mounts" };

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use http::StatusCode;
-use keyward_api::mfa::{self, Status};
+use keyward_api::mfa::Status;
+use keyward_api::routes::mfa::GET_MFA_STATUS;
 use keyward_model::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
@@ -58,7 +59,7 @@ fn unless_denied<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
 pub(super) async fn show(context: &Context) -> Outcome {
     let session = context.session.as_ref().ok_or_else(session_ended)?;
     let token = unless_denied(context.own_token().await)?;
-    let factors = unless_denied(context.data::<Status>(Call::get(mfa::STATUS)).await)?;
+    let factors = unless_denied(context.call(GET_MFA_STATUS.with(&())).await)?;
     let has_password = token.as_ref().is_some_and(|token| password_login(token).is_some());
 
     let account = Account {

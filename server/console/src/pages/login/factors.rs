@@ -1,11 +1,14 @@
 //! A person's own second factors: enrolment, step-up, recovery codes and removal.
 
 use askama::Template;
-use http::StatusCode;
 use keyward_api::Hidden;
 use keyward_api::error::Code;
-use keyward_api::mfa::{self, Enrolment, RecoveryCodes, Status, Verified};
-use serde_json::{Value, json};
+use keyward_api::mfa::{self, Enrolment, MethodChoice, RecoveryCodes, Status};
+use keyward_api::route::{self, Route};
+use keyward_api::routes::mfa::{
+    CONFIRM_MFA, ENROL_MFA, GET_MFA_STATUS, REMOVE_MFA, REPLACE_RECOVERY_CODES, VERIFY_MFA,
+};
+use serde::de::DeserializeOwned;
 
 use super::attempt::issued_token;
 use super::qr::Qr;
@@ -25,10 +28,8 @@ pub(super) struct NewKey {
 }
 
 impl NewKey {
-    pub(super) fn new(response: &Value, action: &'static str) -> Result<Self, Failure> {
-        let Enrolment { url, secret, .. } = keyward_api::parse(&response["data"])?;
-        let key = secret.ok_or_else(|| Failure::new(StatusCode::BAD_GATEWAY, "The server returned no key."))?;
-        Ok(Self { qr: url.and_then(|url| Qr::encode(url.expose())), key, action })
+    pub(super) fn new(Enrolment { url, secret, .. }: Enrolment, action: &'static str) -> Self {
+        Self { qr: Qr::encode(url.expose()), key: secret, action }
     }
 }
 
@@ -43,9 +44,8 @@ pub(super) struct NewRecoveryCodes {
 }
 
 impl NewRecoveryCodes {
-    pub(super) fn new(response: &Value, label: &'static str, next: Link) -> Result<Self, Failure> {
-        let RecoveryCodes { recovery_codes: codes, asked_at_login } = keyward_api::parse(&response["data"])?;
-        Ok(Self { codes, asked_at_login, label, next })
+    pub(super) fn new(codes: RecoveryCodes, label: &'static str, next: Link) -> Self {
+        Self { codes: codes.recovery_codes, asked_at_login: codes.asked_at_login, label, next }
     }
 }
 
@@ -61,13 +61,13 @@ pub(super) fn label(name: &str, id: &str) -> String {
 }
 
 /// A call with the form's code.
-pub(super) fn with_code(context: &Context, path: &str) -> Call {
-    Call::post(path).body(json!({ "code": context.typed("code") }))
+pub(super) fn with_code<Out>(context: &Context, route: &Route<mfa::Code, Out>) -> route::Call<Out> {
+    route.with(&mfa::Code { code: Hidden::new(context.typed("code")) })
 }
 
 /// A call for a method; the server chooses if it is empty.
-pub(super) fn with_method(path: &str, method: &str) -> Call {
-    Call::post(path).body(json!({ "method": method }))
+pub(super) fn with_method<Out>(route: &Route<MethodChoice, Out>, method: &str) -> route::Call<Out> {
+    route.with(&MethodChoice { method: Some(method.to_owned()) })
 }
 
 pub(super) fn explain(failure: Failure) -> Failure {
@@ -79,22 +79,23 @@ pub(super) fn explain(failure: Failure) -> Failure {
 }
 
 /// Sends the form's code, and continues the session with the successor of a batch token.
-async fn prove(context: &Context, path: &str) -> Result<Value, Failure> {
-    let response = context.send(with_code(context, path)).await.map_err(explain)?;
+async fn prove<Out: DeserializeOwned>(context: &Context, route: &Route<mfa::Code, Out>) -> Result<Out, Failure> {
+    let call = with_code(context, route);
+    let response = context.send(Call::to_route(&call.request)).await.map_err(explain)?;
     if let Some((session, token)) = context.session.as_ref().zip(issued_token(&keyward_api::parse(&response["auth"])?))
     {
         session.replace_token(context, token)?;
     }
-    Ok(response)
+    Ok(call.read(&response)?)
 }
 
 /// The content of the dialog that opens when a request needs a recent second factor.
 pub(super) async fn step_up_form(context: &Context) -> Outcome {
-    Reply::fragment(&StepUp { status: context.data(Call::get(mfa::STATUS)).await? })
+    Reply::fragment(&StepUp { status: context.call(GET_MFA_STATUS.with(&())).await? })
 }
 
 pub(super) async fn step_up(context: &Context) -> Outcome {
-    let verified: Verified = keyward_api::parse(&prove(context, mfa::VERIFY).await?["data"])?;
+    let verified = prove(context, &VERIFY_MFA).await?;
     // The dialog stays on its page, and ignores the redirect.
     let notice = match verified.used_recovery_code {
         true => format!("The recovery code was accepted. You have {} left.", verified.recovery_codes_left),
@@ -105,22 +106,22 @@ pub(super) async fn step_up(context: &Context) -> Outcome {
 }
 
 pub(super) async fn enrol(context: &Context) -> Outcome {
-    let response = context.send(with_method(mfa::ENROL, context.typed("app"))).await?;
+    let enrolment = context.call(with_method(&ENROL_MFA, context.typed("app"))).await?;
     let action = if context.param("from") == "welcome" { "factor-confirm?from=welcome" } else { "factor-confirm" };
-    Reply::fragment(&NewKey::new(&response, action)?)
+    Reply::fragment(&NewKey::new(enrolment, action))
 }
 
 pub(super) async fn confirm(context: &Context) -> Outcome {
     let next = if context.param("from") == "welcome" { "./" } else { "account" };
-    Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to(next))?)
+    Reply::fragment(&NewRecoveryCodes::new(prove(context, &CONFIRM_MFA).await?, "Done", Link::to(next)))
 }
 
 pub(super) async fn remove(context: &Context) -> Outcome {
-    context.send(with_method(mfa::REMOVE, context.param("app"))).await?;
+    context.call(with_method(&REMOVE_MFA, context.param("app"))).await?;
     Ok(Reply::done(Link::to("account"), "The second factor is removed."))
 }
 
 pub(super) async fn replace_recovery_codes(context: &Context) -> Outcome {
-    let response = context.send(Call::post(mfa::RECOVERY_CODES).body(json!({}))).await?;
-    Reply::fragment(&NewRecoveryCodes::new(&response, "Done", Link::to("account"))?)
+    let codes = context.call(REPLACE_RECOVERY_CODES.with(&())).await?;
+    Reply::fragment(&NewRecoveryCodes::new(codes, "Done", Link::to("account")))
 }

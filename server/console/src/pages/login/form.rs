@@ -1,8 +1,9 @@
 //! The login page.
 
 use askama::Template;
-use keyward_api::connection::{self, Connection};
+use keyward_api::connection::ConnectionQuery;
 use keyward_api::mounts::VisibleMounts;
+use keyward_api::routes::team::GET_CONNECTION;
 
 use super::attempt::{Attempt, Choice, Method, tenant_name};
 use super::{credentials, next, oidc};
@@ -73,8 +74,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
     };
 
     let is_usual = choice.mount == mounts.first().map_or(method.name(), String::as_str);
-    let response = context.send_as(None, Call::get(connection::PATH)).await.unwrap_or_default();
-    let connection = keyward_api::parse::<Connection>(&response["data"]).unwrap_or_default();
+    let connection = context.call_as(None, GET_CONNECTION.with(&ConnectionQuery::default())).await.unwrap_or_default();
 
     let form = Form {
         command: command(&choice),

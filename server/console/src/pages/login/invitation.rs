@@ -1,19 +1,18 @@
 //! Accepts a person's invitation. The token is in the link's fragment, and only choosing a password uses it up.
 
 use askama::Template;
-use keyward_api::connection::{self, Connection};
-use keyward_api::mfa::{self, Status};
-use keyward_api::team::{Invitee, PASSWORD_CHARS_MIN};
+use keyward_api::connection::ConnectionQuery;
+use keyward_api::routes::mfa::GET_MFA_STATUS;
+use keyward_api::routes::team::{ACCEPT_INVITATION, GET_CONNECTION, GET_INVITATION};
+use keyward_api::team::{Acceptance, Invitee, PASSWORD_CHARS_MIN};
+use keyward_api::{Hidden, route};
 use keyward_model::text::quoted;
-use serde_json::json;
 
 use super::attempt::{Attempt, Choice, Method};
 use super::credentials::{self, suffix};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
-
-const PATH: &str = "sys/invitation";
 
 #[derive(Template)]
 #[template(path = "login/invitation.html")]
@@ -36,7 +35,7 @@ pub(super) async fn show(_: &Context) -> Outcome {
 }
 
 pub(super) async fn check(context: &Context) -> Outcome {
-    let invitee = send(context, Call::get(PATH)).await?;
+    let invitee = send(context, GET_INVITATION.with(&())).await?;
     Reply::fragment(&Invitation { name: Some(invitee.name) })
 }
 
@@ -45,7 +44,7 @@ pub(super) async fn accept(context: &Context) -> Outcome {
     if password != context.param("repeated") {
         return Err(Failure::invalid("The two passwords differ."));
     }
-    let invitee = send(context, Call::post(PATH).body(json!({ "password": password }))).await?;
+    let invitee = send(context, ACCEPT_INVITATION.with(&Acceptance { password: Hidden::new(password) })).await?;
     let choice = Choice::new(Method::Userpass, &invitee.mount, "").in_tenant(suffix(context.typed("token")));
     let attempt = Attempt::new(choice, "welcome");
     // The invitation is used up, so a failed login must not lead back to it.
@@ -55,8 +54,8 @@ pub(super) async fn accept(context: &Context) -> Outcome {
 
 /// Shows the first commands, and offers a second factor unless the login has required one.
 pub(super) async fn welcome(context: &Context) -> Outcome {
-    let status: Status = context.data(Call::get(mfa::STATUS)).await?;
-    let connection: Connection = context.data(Call::get(connection::PATH)).await?;
+    let status = context.call(GET_MFA_STATUS.with(&())).await?;
+    let connection = context.call(GET_CONNECTION.with(&ConnectionQuery::default())).await?;
     let token = context.own_token().await?;
 
     let mut words = vec!["-method=userpass".to_owned()];
@@ -73,14 +72,14 @@ pub(super) async fn welcome(context: &Context) -> Outcome {
     Ok(Page::new("Welcome", &welcome)?.reply())
 }
 
-async fn send(context: &Context, call: Call) -> Result<Invitee, Failure> {
+async fn send(context: &Context, call: route::Call<Invitee>) -> Result<Invitee, Failure> {
     let token = token_of_link(context)?;
-    match context.send_as(Some(token), call.in_tenant(suffix(token))?).await {
+    match context.send_as(Some(token), Call::to_route(&call.request).in_tenant(suffix(token))?).await {
         Err(failure) if failure.is_denied() => {
             Err(Failure::invalid("This invitation was used or replaced, has expired, or is incomplete.")
                 .with_hint("If you have not chosen a password with it, tell the sender."))
         }
-        response => Ok(keyward_api::parse(&response?["data"])?),
+        response => Ok(call.read(&response?)?),
     }
 }
 

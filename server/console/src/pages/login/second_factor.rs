@@ -7,7 +7,8 @@ use askama::Template;
 use keyward_api::Hidden;
 use keyward_api::auth::Auth;
 use keyward_api::error::Code;
-use keyward_api::mfa::{self, Requirement, Status};
+use keyward_api::mfa::{self, Requirement};
+use keyward_api::routes::mfa::{CONFIRM_MFA, ENROL_MFA, GET_MFA_STATUS, VERIFY_MFA};
 use keyward_model::OrderBy as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
@@ -95,9 +96,9 @@ pub(super) async fn show(context: &Context) -> Outcome {
     let page = match step {
         Step::Codes { lists, .. } => Page::new("Second factor", &CodeForm { lists, again })?,
         Step::Enrolment { token, .. } => {
-            let status = match context.send_as(Some(token.expose()), Call::get(mfa::STATUS)).await {
+            let status = match context.call_as(Some(token.expose()), GET_MFA_STATUS.with(&())).await {
                 Err(failure) if failure.is_invalid_token() => return Reply::redirect(again),
-                response => keyward_api::parse::<Status>(&response?["data"])?,
+                status => status?,
             };
             Page::new("Set up a second factor", &EnrolmentForm { has_other_factor: !status.factors.is_empty(), again })?
         }
@@ -124,10 +125,10 @@ pub(super) async fn enrol(context: &Context) -> Outcome {
     };
     let token = Some(token.expose());
     if !context.typed("code").is_empty() {
-        context.send_as(token, factors::with_code(context, mfa::VERIFY)).await.map_err(explain)?;
+        context.call_as(token, factors::with_code(context, &VERIFY_MFA)).await.map_err(explain)?;
     }
-    let response = context.send_as(token, factors::with_method(mfa::ENROL, &method)).await.map_err(explain)?;
-    Reply::fragment(&NewKey::new(&response, "login-confirm")?)
+    let enrolment = context.call_as(token, factors::with_method(&ENROL_MFA, &method)).await.map_err(explain)?;
+    Reply::fragment(&NewKey::new(enrolment, "login-confirm"))
 }
 
 pub(super) async fn confirm(context: &Context) -> Outcome {
@@ -135,16 +136,18 @@ pub(super) async fn confirm(context: &Context) -> Outcome {
         return Err(expired());
     };
 
-    let response = context.send_as(Some(token.expose()), factors::with_code(context, mfa::CONFIRM)).await;
+    let call = factors::with_code(context, &CONFIRM_MFA);
+    let response = context.send_as(Some(token.expose()), Call::to_route(&call.request)).await;
     let response = response.map_err(explain)?;
     WAITING.clear(context);
 
     // The recovery codes are shown even if the login needs a further factor or fails: the next login says why.
     let auth: Auth = keyward_api::parse(&response["auth"]).unwrap_or_default();
     let is_logged_in = issued_token(&auth).is_some() && attempt.complete(context, &auth).await.is_ok();
+    let codes = call.read(&response)?;
     let codes = match is_logged_in {
-        true => NewRecoveryCodes::new(&response, "Continue", attempt.next())?,
-        false => NewRecoveryCodes::new(&response, "Log in again", attempt.again())?,
+        true => NewRecoveryCodes::new(codes, "Continue", attempt.next()),
+        false => NewRecoveryCodes::new(codes, "Log in again", attempt.again()),
     };
     Reply::fragment(&codes)
 }

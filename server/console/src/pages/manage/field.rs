@@ -5,6 +5,24 @@ use serde_json::{Map, Value, json};
 
 use crate::duration;
 
+/// The name of a message's member. It does not compile unless the message has that member.
+macro_rules! member {
+    ($message:ty, $name:ident) => {{
+        const _: usize = std::mem::offset_of!($message, $name);
+        stringify!($name)
+    }};
+}
+
+/// Like [`member`], for the JSON pointer to a member at any depth.
+macro_rules! pointer {
+    ($message:ty, $($name:ident).+) => {{
+        const _: usize = std::mem::offset_of!($message, $($name).+);
+        concat!($("/", stringify!($name)),+)
+    }};
+}
+
+pub(super) use {member, pointer};
+
 /// The control of a field, and the JSON type of its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Input {

@@ -25,7 +25,7 @@ use crate::view::Command;
 /// Names that one field suggests. Others can be typed.
 pub(in crate::pages) const SUGGESTIONS_MAX: usize = 200;
 /// The places in responses that have the lifetime of a link or a credential.
-const LIFETIMES: [&str; 4] = ["/wrap_info/ttl", "/data/admin/ttl", "/data/secret_id_ttl", "/lease_duration"];
+const LIFETIMES: [&str; 3] = ["/wrap_info/ttl", "/data/secret_id_ttl", "/lease_duration"];
 /// How often a form is merged and sent while other writes overtake it.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -65,7 +65,7 @@ pub(in crate::pages) struct Form {
     pub(in crate::pages) label: &'static str,
     pub(in crate::pages) scope: Scope,
     pub(in crate::pages) verb: Verb,
-    /// The API path, with `{object}`, `{mount}` and `{name}`.
+    /// The API path, with `{object}`, `{mount}` and `{name}`; or the path of a declared route.
     pub(in crate::pages) path: &'static str,
     /// The consequences, shown above the fields.
     pub(in crate::pages) advice: &'static str,
@@ -165,7 +165,8 @@ impl Submission {
     fn replaced_members(&self) -> Vec<&str> {
         let Some(stored) = self.stored.as_object() else { return Vec::new() };
         // The server reads the path that is written. Those below an object take only single values.
-        if self.form.path.starts_with("{object}/") && self.form.verb != Verb::Replace {
+        let is_below = self.target.path(self.form.path).starts_with(&self.target.path("{object}/"));
+        if is_below && self.form.verb != Verb::Replace {
             return Vec::new();
         }
 

@@ -4,39 +4,46 @@
 //! complete a request, and show the invitation or the credentials that it returns.
 
 use keyward_api::Hidden;
-use keyward_api::connection::{self, Connection};
-use keyward_api::team::MemberResult;
+use keyward_api::connection::{Connection, ConnectionQuery};
+use keyward_api::routes::team::{
+    ADD_MACHINE, ADD_PERSON, CHANGE_MACHINE, CHANGE_MACHINE_BRANCH, CHANGE_PERSON, GET_CONNECTION, INVITE_PERSON,
+    MOVE_PERSON_TO_SSO, REMOVE_MACHINE, REMOVE_PERSON, RENAME_MACHINE, RENAME_PERSON, ROTATE_MACHINE,
+};
+use keyward_api::team::{
+    BranchChange, InvitationRequest, MachineRotation, Member, MemberChange, MemberResult, NameChange, NewMachine,
+    NewPerson, SignOnChange,
+};
 use serde_json::{Value, json};
 
 use super::Kind;
-use super::field::{Field, OTHERS};
+use super::field::{Field, OTHERS, member};
 use super::form::{Form, Submission, Verb};
 use super::receipt::Receipt;
-use crate::call::Call;
 use crate::context::Context;
-use crate::pages::access::listing::texts;
+use crate::pages::access::listing::{text, texts};
 use crate::pages::team::{MACHINES, PEOPLE, directory};
 use crate::reply::Outcome;
 use crate::view::Link;
 
-const GROUPS: Field = Field::list("groups", "Groups")
+const GROUPS: Field = Field::list(member!(NewPerson, groups), "Groups")
     .hint("Such as developers. Separate several by commas. A new name creates the group.")
     .suggests("identity/group/name");
-const ADMIN: Field = Field::flag("admin", "Administrator")
+const ADMIN: Field = Field::flag(member!(NewPerson, admin), "Administrator")
     .hint("May add people, and give anybody access, including themselves. With approvals on, have three.");
-const AUDITOR: Field =
-    Field::flag("auditor", "Auditor").hint("Sees the audit log, reports and everybody's rights, but no value.");
-const BIND: Field = Field::flag("bind", "Bind its tokens to a key")
+const AUDITOR: Field = Field::flag(member!(NewPerson, auditor), "Auditor")
+    .hint("Sees the audit log, reports and everybody's rights, but no value.");
+const BIND: Field = Field::flag(member!(NewMachine, bind), "Bind its tokens to a key")
     .hint("A copied token is then useless. The machine needs keyward or one of its libraries.");
-const PASSES_ON: Field = Field::flag("passes_on", "Passes values on")
+const PASSES_ON: Field = Field::flag(member!(NewMachine, passes_on), "Passes values on")
     .hint("As External Secrets does. A rotation of what it reads then waits until a person completes it.");
-const BRANCH: Field = Field::text("branch", "Branch").initial("main").required();
-const UNTIL: Field = Field::text("until", "End of the secret id").hint("Such as 2027-03-31 or 90d. Empty for no end.");
-const ISSUER: Field = Field::text("issuer", "Issuer URL").hint("Only if you host it yourself.");
+const BRANCH: Field = Field::text(member!(NewMachine, branch), "Branch").initial("main").required();
+const UNTIL: Field = Field::text(member!(NewMachine, until), "End of the secret id")
+    .hint("Such as 2027-03-31 or 90d. Empty for no end.");
+const ISSUER: Field = Field::text(member!(NewMachine, issuer), "Issuer URL").hint("Only if you host it yourself.");
 
 const ADD: Form = Form {
     verb: Verb::Post,
-    path: MACHINES,
+    path: ADD_MACHINE.declaration.path,
     done: "{name} is added.",
     handler: Some(|context, submission| Box::pin(add(context, submission))),
     ..Form::NEW
@@ -49,11 +56,11 @@ const CHANGE: Form = Form {
 };
 const ACTION: Form =
     Form { handler: Some(|context, submission| Box::pin(send(context, submission, None))), ..Form::ACTION };
-/// An invitation with the flag that is the id of the form.
 const INVITE: Form = Form {
-    path: "{object}/invite",
+    path: INVITE_PERSON.declaration.path,
     handler: Some(|context, mut submission| {
-        submission.body = json!({ submission.form.id: true });
+        let id = submission.form.id;
+        submission.body = json!(InvitationRequest { reset: id == "reset", fallback: id == "fallback" });
         Box::pin(send(context, submission, None))
     }),
     ..ACTION
@@ -61,11 +68,10 @@ const INVITE: Form = Form {
 const RENAME: Form = Form {
     id: "rename",
     label: "Rename",
-    path: "{object}/rename",
     advice: "Access and credentials stay. A person with a password logs in under the new name.",
     fields: &[Field::text("new_name", "New name").required()],
     handler: Some(|context, mut submission| {
-        submission.body = json!({ "name": submission.take("new_name") });
+        submission.body = json!(NameChange { name: text(&submission.take("new_name")) });
         Box::pin(send(context, submission, None))
     }),
     ..ACTION
@@ -95,28 +101,32 @@ pub(super) const KINDS: &[Kind] = &[
         forms: &[
             Form {
                 label: "Add a person",
-                path: PEOPLE,
+                path: ADD_PERSON.declaration.path,
                 advice: "You get a link to send, with which they choose a password and a second factor. If it is for you, open it yourself. With approvals on, add them without groups, let them accept, and then choose Change groups.",
                 fields: &[
                     GROUPS,
                     ADMIN,
                     AUDITOR,
-                    Field::text("sso", "Name in single sign-on")
+                    Field::text(member!(NewPerson, sso), "Name in single sign-on")
                         .hint("Usually their e-mail address. They then log in there, and need no link."),
                     OTHERS,
                 ],
                 command: "people add {name}",
                 ..ADD
             },
-            Form { fields: &[GROUPS, ADMIN, AUDITOR], command: "people change -join=GROUP NAME", ..CHANGE },
+            Form {
+                fields: &[GROUPS, ADMIN, AUDITOR],
+                path: CHANGE_PERSON.declaration.path,
+                command: "people change -join=GROUP NAME",
+                ..CHANGE
+            },
             Form {
                 id: "invite",
                 label: "Invite again",
-                path: "{object}/invite",
                 advice: "The earlier link stops working.",
                 done: "The invitation is replaced.",
                 command: "people invite NAME",
-                ..ACTION
+                ..INVITE
             },
             Form {
                 id: "reset",
@@ -137,17 +147,19 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 id: "sso",
                 label: "Move to single sign-on",
-                path: "{object}/sso",
+                path: MOVE_PERSON_TO_SSO.declaration.path,
                 advice: "Access and groups stay. The password and its sessions end.",
                 fields: &[
-                    Field::text("sso", "Name in single sign-on").hint("Usually their e-mail address.").required(),
+                    Field::text(member!(SignOnChange, sso), "Name in single sign-on")
+                        .hint("Usually their e-mail address.")
+                        .required(),
                     OTHERS,
                 ],
                 command: "people change -sso=ADDRESS NAME",
                 ..ACTION
             },
-            Form { command: "people rename OLD NEW", ..RENAME },
-            Form { command: "people remove NAME", ..REMOVE },
+            Form { path: RENAME_PERSON.declaration.path, command: "people rename OLD NEW", ..RENAME },
+            Form { path: REMOVE_PERSON.declaration.path, command: "people remove NAME", ..REMOVE },
         ],
         ..MEMBER
     },
@@ -169,9 +181,12 @@ pub(super) const KINDS: &[Kind] = &[
                 id: "kubernetes",
                 label: "Add a pod",
                 fields: &[
-                    Field::text("kubernetes", "Namespace and service account").hint("Such as shop/web.").required(),
-                    Field::text("issuer", "URL of the API server").hint("Only for the first pod of a cluster."),
-                    Field::lines("issuer_ca", "Its CA certificate"),
+                    Field::text(member!(NewMachine, kubernetes), "Namespace and service account")
+                        .hint("Such as shop/web.")
+                        .required(),
+                    Field::text(member!(NewMachine, issuer), "URL of the API server")
+                        .hint("Only for the first pod of a cluster."),
+                    Field::lines(member!(NewMachine, issuer_ca), "Its CA certificate"),
                     PASSES_ON,
                     GROUPS,
                     BIND,
@@ -184,8 +199,10 @@ pub(super) const KINDS: &[Kind] = &[
                 id: "gitlab",
                 label: "Add a GitLab job",
                 fields: &[
-                    Field::text("gitlab", "Project").hint("Such as acme/shop.").required(),
-                    Field::text("id", "Its number").hint("The project ID under Settings, General.").required(),
+                    Field::text(member!(NewMachine, gitlab), "Project").hint("Such as acme/shop.").required(),
+                    Field::text(member!(NewMachine, id), "Its number")
+                        .hint("The project ID under Settings, General.")
+                        .required(),
                     BRANCH,
                     ISSUER,
                     GROUPS,
@@ -199,8 +216,8 @@ pub(super) const KINDS: &[Kind] = &[
                 id: "github",
                 label: "Add a GitHub job",
                 fields: &[
-                    Field::text("github", "Repository").hint("Such as acme/shop.").required(),
-                    Field::text("id", "Its number")
+                    Field::text(member!(NewMachine, github), "Repository").hint("Such as acme/shop.").required(),
+                    Field::text(member!(NewMachine, id), "Its number")
                         .hint(
                             "Unlike the name, it never passes to a stranger. To see it: gh api repos/acme/shop -q .id",
                         )
@@ -214,15 +231,15 @@ pub(super) const KINDS: &[Kind] = &[
                 command: "machine add -github=OWNER/REPOSITORY {name}",
                 ..ADD
             },
-            Form { command: "machine rename OLD NEW", ..RENAME },
-            Form { command: "machine remove NAME", ..REMOVE },
+            Form { path: RENAME_MACHINE.declaration.path, command: "machine rename OLD NEW", ..RENAME },
+            Form { path: REMOVE_MACHINE.declaration.path, command: "machine remove NAME", ..REMOVE },
             Form {
                 id: "rotate",
                 label: "Replace the secret id",
-                path: "{object}/rotate",
+                path: ROTATE_MACHINE.declaration.path,
                 advice: "You get a new secret id. Deploy it before the overlap ends.",
                 fields: &[
-                    Field::text("overlap", "Overlap")
+                    Field::text(member!(MachineRotation, overlap), "Overlap")
                         .initial("7d")
                         .hint("How long the old one still works. 0 ends it now."),
                     UNTIL,
@@ -235,43 +252,49 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 id: "branch",
                 label: "Change the branch",
-                path: "{object}/branch",
+                path: CHANGE_MACHINE_BRANCH.declaration.path,
                 advice: "Jobs of the present branch can no longer log in.",
-                fields: &[Field::text("branch", "Branch").required()],
+                fields: &[Field::text(member!(BranchChange, branch), "Branch").required()],
                 command: "machine change -branch=BRANCH {name}",
                 ..ACTION
             },
-            Form { fields: &[GROUPS, PASSES_ON], command: "machine change -join=GROUP NAME", ..CHANGE },
+            Form {
+                fields: &[GROUPS, PASSES_ON],
+                path: CHANGE_MACHINE.declaration.path,
+                command: "machine change -join=GROUP NAME",
+                ..CHANGE
+            },
         ],
         ..MEMBER
     },
 ];
 
 async fn add(context: &Context, mut submission: Submission) -> Outcome {
-    submission.body["name"] = submission.target.name.as_str().into();
-    if submission.target.kind.folder == MACHINES && submission.body["address"].is_null() {
-        submission.body["address"] = public_connection(context).await.address.into();
+    submission.body[member!(NewPerson, name)] = submission.target.name.as_str().into();
+    let address = member!(NewMachine, address);
+    if submission.target.kind.folder == MACHINES && submission.body[address].is_null() {
+        submission.body[address] = public_connection(context).await.address.into();
     }
     let again = submission.target.named("").link("form").with("do", context.param("do"));
     send(context, submission, Some(again)).await
 }
 
 async fn rotate(context: &Context, mut submission: Submission) -> Outcome {
-    submission.body["address"] = public_connection(context).await.address.into();
+    submission.body[member!(MachineRotation, address)] = public_connection(context).await.address.into();
     send(context, submission, None).await
 }
 
 /// How clients reach this server. If the server does not say, it is the address that the browser uses.
 pub(in crate::pages) async fn public_connection(context: &Context) -> Connection {
     let used = context.param("console").trim_end_matches("/ui/");
-    let stated = context.data::<Connection>(Call::get(connection::PATH).query("address", used)).await;
+    let stated = context.call(GET_CONNECTION.with(&ConnectionQuery { address: Some(used.to_owned()) })).await;
     stated.unwrap_or_else(|_| Connection { address: used.to_owned(), ..Connection::default() })
 }
 
 /// The route takes the groups to join and to leave, and merges them itself.
 async fn change(context: &Context, mut submission: Submission) -> Outcome {
-    let before = texts(&submission.stored.take()["groups"]);
-    let groups = submission.take("groups");
+    let before = keyward_api::parse::<Member>(&submission.stored.take())?.groups;
+    let groups = submission.take(GROUPS.name);
     let after = if groups.is_null() { before.clone() } else { texts(&groups) };
     let join = Vec::from_iter(after.iter().filter(|name| !before.contains(name)));
     let leave = Vec::from_iter(before.iter().filter(|name| !after.contains(name)));
@@ -281,8 +304,8 @@ async fn change(context: &Context, mut submission: Submission) -> Outcome {
         return submission.report(&Value::Null);
     }
 
-    submission.body["join"] = json!(join);
-    submission.body["leave"] = json!(leave);
+    submission.body[member!(MemberChange, join)] = json!(join);
+    submission.body[member!(MemberChange, leave)] = json!(leave);
     send(context, submission, None).await
 }
 

@@ -3,9 +3,11 @@
 //! A user is an account at a password method. An entity is the person or machine behind such accounts, and it is
 //! entities that belong to groups. `KINDS` declares the forms; the handlers below serve those that take several calls.
 
+use keyward_api::Hidden;
 use keyward_api::directory::LoginKey;
-use keyward_api::mfa::Status;
-use keyward_api::team::check_password;
+use keyward_api::routes::mfa::{GET_ENTITY_MFA_STATUS, REQUIRE_MFA};
+use keyward_api::routes::team::CHANGE_PASSWORD;
+use keyward_api::team::{PasswordChange, check_password};
 use serde_json::{Value, json};
 
 use super::Kind;
@@ -21,7 +23,6 @@ use crate::reply::Outcome;
 use crate::view::Link;
 
 pub(in crate::pages) const RESET_LABEL: &str = "Reset second factor";
-const FACTORS: &str = "identity/mfa/status";
 const RESET: &str = "identity/mfa/method/totp/admin-destroy";
 
 const PASSWORD: Field = Field::new("password", "New password", Input::Password).required();
@@ -178,7 +179,7 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 id: "require",
                 label: "Require a second factor",
-                path: "sys/mfa/require/{name}",
+                path: REQUIRE_MFA.declaration.path,
                 advice: "Its people give a code at every login, and set up an app if they have none. Machines need none.",
                 done: "Logins of {name} now need a second factor.",
                 command: "mfa require {name}",
@@ -193,12 +194,12 @@ pub(super) const KINDS: &[Kind] = &[
 
 /// Describes the second factors of an entity.
 pub(in crate::pages) async fn factors(context: &Context, id: &str) -> String {
-    let path = format!("{FACTORS}/{id}");
-    if !context.may("read", &path).await {
-        return format!("unknown: you need read on {FACTORS}/*");
+    let call = GET_ENTITY_MFA_STATUS.at([id], &());
+    if !context.may("read", &call.request.path()).await {
+        return format!("unknown: you need read on {}", call.request.route.path);
     }
 
-    match context.data::<Status>(Call::get(&path)).await {
+    match context.call(call).await {
         Err(failure) => format!("unknown: {}", failure.message),
         Ok(status) if status.factors.is_empty() => "no authenticator app".to_owned(),
         Ok(status) => {
@@ -262,8 +263,10 @@ async fn change_own_password(context: &Context, submission: Submission) -> Outco
         return Err(Failure::invalid("The two new passwords differ."));
     }
 
-    let change = json!({"current_password": body["current"], "password": body["password"]});
-    submission.report(&context.send(Call::post("sys/password").body(change)).await?)
+    let typed = |name: &str| Hidden::new(body[name].as_str().unwrap_or_default());
+    let call =
+        CHANGE_PASSWORD.with(&PasswordChange { current_password: typed("current"), password: typed("password") });
+    submission.report(&context.send(Call::to_route(&call.request)).await?)
 }
 
 async fn reset_password(context: &Context, submission: Submission) -> Outcome {
@@ -278,8 +281,9 @@ fn check_length(submission: &Submission) -> Result<(), Failure> {
 
 async fn reset_factors(context: &Context, mut submission: Submission) -> Outcome {
     let entity: Value = context.data(Call::get(&submission.target.path("{object}"))).await?;
-    let path = format!("{FACTORS}/{}", text(&entity["id"]));
-    let status: Status = context.data(Call::get(&path)).await.map_err(|failure| needs(failure, "read", &path))?;
+    let call = GET_ENTITY_MFA_STATUS.at([&text(&entity["id"])], &());
+    let path = call.request.path();
+    let status = context.call(call).await.map_err(|failure| needs(failure, "read", &path))?;
     if status.factors.is_empty() {
         return Err(Failure::invalid("This person has no authenticator app."));
     }

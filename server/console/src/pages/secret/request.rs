@@ -6,12 +6,12 @@
 use askama::Template;
 use keyward_api::approvals::{InboxQuery, Request};
 use keyward_api::routes::approvals::LIST_INBOX;
+use keyward_api::routes::team::BORROW_ACCESS;
 use keyward_api::team::{BorrowRequest, Level};
 use keyward_model::secret_uri::covers;
-use serde_json::json;
 
 use super::place::{SecretAddress, optional};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::approvals::{is_own, own_rejected, rejection};
 use crate::paging::ROWS_MAX;
@@ -124,7 +124,7 @@ pub(super) async fn ask(context: &Context) -> Outcome {
         reason: Some(context.typed("reason").to_owned()),
     };
 
-    let made: Request = context.data(Call::post("sys/access/borrow").body(json!(request))).await?;
+    let made = context.call(BORROW_ACCESS.with(&request)).await?;
 
     // The server may have corrected a typed path.
     let stored = made.detail("path").unwrap_or_default();

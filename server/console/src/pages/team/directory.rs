@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::directory::{Kind, Matches, Party};
+use keyward_api::directory::{Kind, Party, PartyQuery};
+use keyward_api::routes::team::SEARCH_DIRECTORY;
 use serde_json::Value;
 
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::access::listing::{self, Listing, text};
 use crate::view::Link;
 
-pub(crate) const SEARCH: &str = "sys/directory/search";
+pub(crate) const SEARCH: &str = SEARCH_DIRECTORY.declaration.path;
 pub(crate) const ENTITIES: &str = "identity/entity/name";
 
 pub(crate) async fn may_search(context: &Context) -> bool {
@@ -37,7 +38,8 @@ pub(crate) async fn resolve(context: &Context, name: &str) -> Result<Party, Fail
         return from_entity(&entity).ok_or(unknown.with_hint(format!("To find everybody, you need read on {SEARCH}.")));
     }
 
-    let mut found: Matches = context.data(Call::get(SEARCH).query("name", name)).await?;
+    let query = PartyQuery { name: Some(name.to_owned()), ..PartyQuery::default() };
+    let mut found = context.call(SEARCH_DIRECTORY.with(&query)).await?;
     if found.parties.len() > 1 {
         let reading =
             |party: &Party| format!("{} for the {} {}", party.reference, party.kind.name(), party.logins.join(", "));
@@ -51,7 +53,8 @@ pub(crate) async fn resolve(context: &Context, name: &str) -> Result<Party, Fail
 /// The names of entities by their ids, as far as the person may look them up.
 pub(crate) async fn names(context: &Context, ids: Vec<String>) -> BTreeMap<String, String> {
     let parties = if !ids.is_empty() && may_search(context).await {
-        context.data::<Matches>(Call::get(SEARCH).query("ids", ids.join(","))).await.unwrap_or_default().parties
+        let query = PartyQuery { ids: Some(ids.join(",")), ..PartyQuery::default() };
+        context.call(SEARCH_DIRECTORY.with(&query)).await.unwrap_or_default().parties
     } else {
         let entities = Listing { names: ids, next: None }.details(context, "identity/entity/id").await;
         entities.unwrap_or_default().iter().filter_map(from_entity).collect()

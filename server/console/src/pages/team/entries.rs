@@ -3,12 +3,13 @@
 //! An entry gives one person, machine or group a level of access to one path: read, write, rotate or use.
 
 use askama::Template;
-use keyward_api::directory::{Matches, Party};
-use keyward_api::team::{Entries, EntryChange, EntryResult, Level};
-use serde_json::json;
+use keyward_api::directory::{Matches, Party, PartyQuery};
+use keyward_api::route;
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REMOVE_ACCESS, SEARCH_DIRECTORY};
+use keyward_api::team::{Entries, EntryChange, EntryQuery, EntryRemoval, EntryResult, Level};
 
-use super::{ALLOW, ENTRIES, directory};
-use crate::call::{Call, Failure};
+use super::{ENTRIES, directory};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::access::Denied;
 use crate::pages::browse::link_to;
@@ -17,7 +18,7 @@ use crate::pages::secret::needs;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
-const REMOVE: &str = "sys/access/remove";
+const REMOVE: &str = REMOVE_ACCESS.declaration.path;
 /// The entries on a page.
 const ENTRIES_MAX: usize = 100;
 
@@ -47,7 +48,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let path = context.typed("path");
     let mut known = Matches::default();
     if directory::may_search(context).await {
-        known = context.data(Call::get(directory::SEARCH).query("limit", SUGGESTIONS_MAX)).await?;
+        let query = PartyQuery { limit: Some(SUGGESTIONS_MAX), ..PartyQuery::default() };
+        known = context.call(SEARCH_DIRECTORY.with(&query)).await?;
     }
 
     let view = Give {
@@ -70,8 +72,13 @@ pub(super) async fn list(context: &Context) -> Outcome {
     if !may_list {
         return Reply::fragment(&Denied { what: "the given access", capability: "read", path: ENTRIES });
     }
-    let call = Call::get(ENTRIES).query("who", context.typed("who")).query("path", context.typed("path"));
-    let found: Entries = context.data(call.query("limit", ENTRIES_MAX).query("after", context.param("after"))).await?;
+    let query = EntryQuery {
+        who: context.given("who"),
+        path: context.given("path"),
+        limit: Some(ENTRIES_MAX),
+        after: Some(context.param("after").to_owned()),
+    };
+    let found = context.call(LIST_ACCESS_ENTRIES.with(&query)).await?;
 
     let action = may_remove.then(|| with_selection(context, "access-remove"));
     let next = found.next.as_ref().map(|after| with_selection(context, "access").with("after", after));
@@ -79,15 +86,17 @@ pub(super) async fn list(context: &Context) -> Outcome {
 }
 
 pub(super) async fn allow(context: &Context) -> Outcome {
-    change(context, ALLOW, "Given").await
+    change(context, ALLOW_ACCESS.with(&typed_entry(context)?), "Given").await
 }
 
 pub(super) async fn remove(context: &Context) -> Outcome {
-    change(context, REMOVE, "Removed").await
+    let EntryChange { who, level, path, until, purpose, reason } = typed_entry(context)?;
+    let removal = EntryRemoval { who, level, path, until, purpose, reason, document: context.given("document") };
+    change(context, REMOVE_ACCESS.with(&removal), "Removed").await
 }
 
-async fn change(context: &Context, route: &str, verb: &str) -> Outcome {
-    let request = EntryChange {
+fn typed_entry(context: &Context) -> Result<EntryChange, Failure> {
+    Ok(EntryChange {
         who: context.typed("holder").to_owned(),
         level: Level::named(context.param("level"))
             .ok_or_else(|| Failure::invalid("Choose names, read, write, rotate or use."))?,
@@ -95,11 +104,13 @@ async fn change(context: &Context, route: &str, verb: &str) -> Outcome {
         until: context.given("until"),
         purpose: context.given("purpose"),
         reason: context.given("reason"),
-        document: context.given("document"),
-    };
+    })
+}
 
-    let sent = context.data::<EntryResult>(Call::post(route).body(json!(request))).await;
-    let EntryResult { entry, pending, notes } = sent.map_err(|failure| needs(failure, "update", route))?;
+async fn change(context: &Context, call: route::Call<EntryResult>, verb: &str) -> Outcome {
+    let path = call.request.route.path;
+    let sent = context.call(call).await;
+    let EntryResult { entry, pending, notes } = sent.map_err(|failure| needs(failure, "update", path))?;
     if pending.is_some() {
         let failure = Failure::conflict("Nothing has changed yet: a second person must approve this.");
         return Err(failure.with_hint("The request waits under Approvals. Once it is approved, repeat this."));

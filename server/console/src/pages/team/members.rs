@@ -2,13 +2,14 @@
 
 use askama::Template;
 use keyward_api::deadlines::CREDENTIAL_WARNING_S;
-use keyward_api::directory::{Kind, Matches, Party};
-use keyward_api::team::{Member, Members, SecondFactor};
+use keyward_api::directory::{Kind, Party, PartyQuery};
+use keyward_api::route::Route;
+use keyward_api::routes::team::{LIST_MACHINES, LIST_PEOPLE, SEARCH_DIRECTORY};
+use keyward_api::team::{Member, MemberQuery, Members, SecondFactor};
 use keyward_model::Timestamp;
 
 use super::directory::{self, ENTITIES, SEARCH, page_of};
-use super::{MACHINES, PEOPLE};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::access::listing::{Listing, Named, ROWS};
 use crate::pages::manage::Target;
@@ -66,13 +67,13 @@ impl Row {
 }
 
 pub(super) async fn people(context: &Context) -> Outcome {
-    let page = Page::new("People", &list(context, Kind::Person, PEOPLE).await?)?;
+    let page = Page::new("People", &list(context, Kind::Person, &LIST_PEOPLE).await?)?;
     let page = Target::new("sso", "", "")?.offer(context, page.command(Command::new("people list"))).await;
     Ok(Target::new("person", "", "")?.offer(context, page).await.reply())
 }
 
 pub(super) async fn machines(context: &Context) -> Outcome {
-    let page = Page::new("Machines", &list(context, Kind::Machine, MACHINES).await?)?;
+    let page = Page::new("Machines", &list(context, Kind::Machine, &LIST_MACHINES).await?)?;
     Ok(Target::new("machine", "", "")?.offer(context, page.command(Command::new("machine list"))).await.reply())
 }
 
@@ -118,18 +119,19 @@ fn groups(names: &[String]) -> Vec<Named> {
 
 /// Uses the first source that fits: the team's members, which have the most detail but no filter; the search of the
 /// directory; or, for somebody who may not search, the entities.
-async fn list<'a>(context: &'a Context, kind: Kind, path: &str) -> Result<List<'a>, Failure> {
+async fn list<'a>(context: &'a Context, kind: Kind, route: &Route<MemberQuery, Members>) -> Result<List<'a>, Failure> {
     let filter = context.typed("q");
-    let after = context.param("after");
+    let after = Some(context.param("after").to_owned());
     let mut list = List { page: &context.path, filter, rows: Vec::new(), next: None };
-    let [may_list, may_search] = context.permits([("read", path), ("read", SEARCH)]).await;
+    let [may_list, may_search] = context.permits([("read", route.declaration.path), ("read", SEARCH)]).await;
     if may_list && filter.is_empty() {
-        let found: Members = context.data(Call::get(path).query("after", after)).await?;
+        let found = context.call(route.with(&MemberQuery { after })).await?;
         list.rows = found.members.into_iter().map(|member| Row::of_member(member, context.now())).collect();
         list.next = context.next_page(found.next);
     } else if may_search || kind == Kind::Machine {
-        let call = Call::get(SEARCH).query("kind", kind.name()).query("q", filter);
-        let found: Matches = context.data(call.query("after", after).query("limit", ROWS)).await?;
+        let query =
+            PartyQuery { kind: Some(kind), q: context.given("q"), after, limit: Some(ROWS), ..PartyQuery::default() };
+        let found = context.call(SEARCH_DIRECTORY.with(&query)).await?;
         list.rows = found.parties.into_iter().map(Row::of_party).collect();
         list.next = context.next_page(found.next);
     } else {

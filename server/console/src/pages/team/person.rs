@@ -1,13 +1,13 @@
 //! The page of a person or machine, and the secrets that they can reach.
 
 use askama::Template;
-use keyward_api::directory::{Access, Kind, LoginKey};
+use keyward_api::directory::{Access, AccessQuery, Kind, LoginKey};
+use keyward_api::routes::team::{CHANGE_MACHINE_BRANCH, GET_MACHINE, GET_PERSON, ROTATE_MACHINE, SHOW_ACCESS};
 use keyward_api::team::Member;
 use serde_json::Value;
 
 use super::members::{self, Badge};
-use super::{ALLOW, MACHINES, PEOPLE, directory};
-use crate::call::Call;
+use super::{ALLOW, directory};
 use crate::context::Context;
 use crate::pages::access::listing::{self, Named, text};
 use crate::pages::access::{Denied, groups};
@@ -16,7 +16,7 @@ use crate::pages::secret::optional;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
-const REACH: &str = "sys/directory/access";
+const REACH: &str = SHOW_ACCESS.declaration.path;
 
 #[derive(Template)]
 #[template(path = "team/person.html")]
@@ -38,12 +38,13 @@ struct Reach {
 
 pub(super) async fn page(context: &Context) -> Outcome {
     let party = directory::resolve(context, context.param("name")).await?;
-    let (title, tab, folder) = match party.kind {
+    let (title, tab, route) = match party.kind {
         Kind::Group => return Reply::redirect(Link::to("group").with("name", &party.name)),
-        Kind::Person => ("People", "people", PEOPLE),
-        Kind::Machine => ("Machines", "machines", MACHINES),
+        Kind::Person => ("People", "people", GET_PERSON),
+        Kind::Machine => ("Machines", "machines", GET_MACHINE),
     };
-    let path = format!("{folder}/{}", party.reference);
+    let read = route.at([&party.reference], &());
+    let path = read.request.path();
     let [may_read, may_change, may_give] =
         context.permits([("read", &path), ("update", &path), ("update", ALLOW)]).await;
 
@@ -54,7 +55,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
     if let Some(id) = &party.id {
         entity = listing::optional(context, "identity/entity/id", id).await?;
         if may_read {
-            member = optional(context.data::<Member>(Call::get(&path)).await)?.unwrap_or(member);
+            member = optional(context.call(read).await)?.unwrap_or(member);
         }
     }
 
@@ -88,10 +89,13 @@ pub(super) async fn page(context: &Context) -> Outcome {
 
     let form = |id: &str| Link::form(party.kind.name(), id).with("name", &party.reference);
 
-    for (method, label, id) in [("approle", "Replace the secret id", "rotate"), ("jwt", "Change the branch", "branch")]
-    {
+    for (method, label, id, route) in [
+        ("approle", "Replace the secret id", "rotate", &ROTATE_MACHINE.declaration),
+        ("jwt", "Change the branch", "branch", &CHANGE_MACHINE_BRANCH.declaration),
+    ] {
+        let path = route.fill(&mut |_, _| party.reference.clone());
         let applies = party.kind == Kind::Machine && member.login_types.iter().any(|own| own == method);
-        if applies && context.may("update", &format!("{path}/{id}")).await {
+        if applies && context.may("update", &path).await {
             view.links.push((label, form(id)));
         }
     }
@@ -132,7 +136,7 @@ pub(super) async fn reach(context: &Context) -> Outcome {
     if !context.may("read", REACH).await {
         return Reply::fragment(&Denied { what: "this", capability: "read", path: REACH });
     }
-    let access = context.data(Call::get(REACH).query("name", context.param("name"))).await?;
+    let access = context.call(SHOW_ACCESS.with(&AccessQuery { name: context.param("name").to_owned() })).await?;
     Reply::fragment(&Reach { access })
 }
 

@@ -1,16 +1,16 @@
 //! The review of everybody's access.
 
 use askama::Template;
-use keyward_api::reports::{MemberAccess, Report, Summary};
+use keyward_api::reports::{MemberAccess, Summary};
+use keyward_api::routes::team::REPORT_ACCESS;
+use keyward_api::team::MemberQuery;
 
 use super::directory::page_of;
-use crate::call::Call;
 use crate::context::Context;
 use crate::export::{EXPORT_ROWS_MAX, Export, Field};
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
-const REPORT: &str = "sys/reports/access";
 /// The pages of the report in one export, of 60 members each.
 const EXPORT_PAGES_MAX: usize = 200;
 
@@ -41,8 +41,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
 }
 
 pub(super) async fn rows(context: &Context) -> Outcome {
-    let call = Call::get(REPORT).query("after", context.param("after"));
-    let report: Report<MemberAccess> = context.data(call).await?;
+    let query = MemberQuery { after: Some(context.param("after").to_owned()) };
+    let report = context.call(REPORT_ACCESS.with(&query)).await?;
 
     let members = report.rows.chunk_by(|one, other| one.name == other.name).filter_map(|rights| {
         let facts = rights.first()?;
@@ -70,7 +70,7 @@ pub(super) async fn export(context: &Context) -> Outcome {
 
     let mut after = String::new();
     for _ in 0..EXPORT_PAGES_MAX {
-        let report: Report<MemberAccess> = context.data(Call::get(REPORT).query("after", &after)).await?;
+        let report = context.call(REPORT_ACCESS.with(&MemberQuery { after: Some(after) })).await?;
         export.gaps.extend(report.summary.gaps);
         export.rows.extend(report.rows.into_iter().map(fields));
         after = report.next.unwrap_or_default();

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use keyward_api::mounts::MountTable;
-use keyward_api::team::{Entries, Members};
+use keyward_api::routes::team::{LIST_ACCESS_ENTRIES, LIST_MACHINES, LIST_PEOPLE};
+use keyward_api::team::{EntryQuery, MemberQuery};
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -51,14 +52,14 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
 }
 
 async fn find(context: &Context) -> Result<Vec<Step>, Failure> {
-    let people: Members = context.data(Call::get(PEOPLE)).await?;
+    let people = context.call(LIST_PEOPLE.with(&MemberQuery::default())).await?;
     // A team that fills more than a page is set up, and the other lists would be long too.
     if people.next.is_some() {
         return Ok(Vec::new());
     }
 
     let mounts = Mounts::read(context).await?;
-    let machines: Members = context.data(Call::get(MACHINES)).await?;
+    let machines = context.call(LIST_MACHINES.with(&MemberQuery::default())).await?;
     let has_access = has_access(context).await?;
     let has_own_login = context.session.as_ref().is_some_and(|session| session.is_own_token);
     let add_person = Link::form("person", "new");
@@ -139,5 +140,6 @@ async fn has_access(context: &Context) -> Result<bool, Failure> {
     if !policies.iter().all(is_provided) {
         return Ok(true);
     }
-    Ok(!context.data::<Entries>(Call::get(ENTRIES).query("limit", 1)).await?.entries.is_empty())
+    let query = EntryQuery { limit: Some(1), ..EntryQuery::default() };
+    Ok(!context.call(LIST_ACCESS_ENTRIES.with(&query)).await?.entries.is_empty())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::routes::team::SEARCH_DIRECTORY;
 use keyward_model::Id;
 use keyward_policy::Operation;
 
@@ -18,7 +19,7 @@ const LABELLED_LOGINS: usize = 5000;
 
 /// Whether the caller may see every label, also one that is an e-mail address.
 pub fn may_see_labels(rights: &Rights<'_>) -> bool {
-    rights.allows(Operation::Read, "sys/directory/search")
+    rights.allows(Operation::Read, SEARCH_DIRECTORY.declaration.path)
 }
 
 /// The party's name; if others have it too, a login such as `ann (corp)`; failing that, its reference.
