@@ -45,6 +45,7 @@ pub struct Incident {
     pub secrets: Vec<Secret>,
     /// The keys that it knew and that are no credentials, by path.
     #[serde(default)]
+    #[cfg_attr(test, schema(value_type = BTreeMap<String, Vec<String>>))]
     pub settings: BTreeMap<String, BTreeSet<String>>,
     /// After a lift: the invitation or secret id that replaces the principal's. It is shown only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
