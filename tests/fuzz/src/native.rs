@@ -37,10 +37,13 @@ pub(crate) fn native_input(bytes: &[u8]) {
         && let Ok(members) = Members::of(Some(&object), &NAMES)
     {
         drop(input::purpose(members));
-        drop(members.read::<GrantRequest>().and_then(|body| input::destination(body.destination.get(), Action::Use)));
     }
     resolve_arns(&text);
     drop(parse_text::<GrantRequest>(&text, Null::OnlyInOption));
+    drop(
+        parse_text::<GrantRequest>(&text, Null::Invalid)
+            .map(|it| input::destination(it.destination.get(), Action::Use)),
+    );
     drop(parse_text::<AddVersionRequest>(&text, Null::Invalid));
     drop(policy_text::decoded(&text));
     assert_eq!(policy_text::decoded(&STANDARD.encode(bytes)).ok().as_deref(), std::str::from_utf8(bytes).ok());

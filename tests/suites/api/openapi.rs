@@ -21,7 +21,9 @@ use serde_json::Value;
 /// The tags whose operations some test calls, all of them. The operations below `/api` have no tag.
 const TESTED_TAGS: &[&str] = &[
     "",
+    "approvals",
     "audit",
+    "authzen",
     "backups",
     "break-glass",
     "bulk",

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
-use keyward_api::grants::{Grant, GrantSelector, RevokeGrantsRequest, Revoked};
+use keyward_api::grants::{Grant, GrantQuery, GrantSelector, RevocationQuery, RevokeGrantsRequest, Revoked};
+use keyward_api::routes::grants::{LIST_GRANTS, REVOKE_GRANT, REVOKE_GRANTS};
 use keyward_model::secret_uri::{Form, SecretUri};
-use serde_json::json;
 
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::team::directory;
 use crate::paging::{self, Rows};
@@ -43,20 +43,25 @@ impl Grants<'_> {
 
 pub(super) async fn list(context: &Context) -> Outcome {
     let prefix = context.typed("prefix");
-    let after = context.param("after");
     let wanted = [("update", ADMINISTRATION), ("sudo", ADMINISTRATION)];
     let [update, sudo] = context.permits(wanted).await;
-    let grants = |all: &'static str| move || Call::get("grants").query("prefix", uri_prefix(prefix)).query("all", all);
-    let all = if update && sudo { Some(paging::fill(context, grants("true"), "grants", after).await) } else { None };
-    let (is_all, Rows::<Grant> { rows, next }) = match all {
+    let all = if update && sudo { Some(page(context, prefix, true).await) } else { None };
+    let (is_all, Rows { rows, next }) = match all {
         Some(page) if !page.as_ref().is_err_and(Failure::is_denied) => (true, page?),
-        _ => (false, paging::fill(context, grants(""), "grants", after).await?),
+        _ => (false, page(context, prefix, false).await?),
     };
 
     let holders = if is_all { holders(context, &rows).await } else { BTreeMap::new() };
     let next = context.next_page(next);
     let command = Command::new(if is_all { "grant list -all" } else { "grant list" }).arg(prefix);
     Ok(Page::new("Grants", &Grants { prefix, is_all, rows, holders, next })?.command(command).reply())
+}
+
+async fn page(context: &Context, prefix: &str, is_all: bool) -> Result<Rows<Grant>, Failure> {
+    let call = |after, limit| {
+        LIST_GRANTS.with(&GrantQuery { after, limit, prefix: Some(uri_prefix(prefix)), all: is_all.then_some(true) })
+    };
+    paging::fill(context, context.param("after"), call, |page| (page.grants, page.next)).await
 }
 
 async fn holders(context: &Context, grants: &[Grant]) -> BTreeMap<String, String> {
@@ -67,7 +72,7 @@ async fn holders(context: &Context, grants: &[Grant]) -> BTreeMap<String, String
 }
 
 pub(super) async fn revoke(context: &Context) -> Outcome {
-    context.send(Call::delete("grants").segment(context.param("id"))).await?;
+    context.call(REVOKE_GRANT.at([context.param("id")], &RevocationQuery::default())).await?;
     Ok(Reply::done(Link::to("grants").with("prefix", context.param("prefix")), "The grant is revoked."))
 }
 
@@ -83,8 +88,8 @@ pub(super) async fn revoke_several(context: &Context) -> Outcome {
     }
 
     let cascade = Some(context.has("cascade"));
-    let body = json!(RevokeGrantsRequest { selector, reason: filled(context.typed("reason")), cascade });
-    match context.decode(Call::post("grants/revoke").body(body)).await? {
+    let body = RevokeGrantsRequest { selector, reason: filled(context.typed("reason")), cascade };
+    match context.call(REVOKE_GRANTS.with(&body)).await? {
         Revoked { revoked: 0, leases: None } => {
             Err(Failure::invalid("No active grant matches, so nothing was revoked."))
         }
