@@ -218,3 +218,31 @@ pub struct BulkMove {
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub expected_version: Nullable<u64>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_is_written_as_it_was_read() {
+        for text in [
+            r#"{"op":"edit","uri":"a/b","variables":{"A":{"value":null},"B":{"value":[1.10,1e400]},"C":{"move":{"key":"D"}}}}"#,
+            r#"{"op":"copy","from":"a","to":"b","expected_version":null}"#,
+            r#"{"op":"move","from":"a","to":"b"}"#,
+            r#"{"op":"rotate","uri":"a","generator":{}}"#,
+        ] {
+            assert_eq!(serde_json::to_string(&BulkOperation::read(text).unwrap()).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_member_and_a_value_is_never_printed() {
+        let error = |text| BulkOperation::read(text).unwrap_err();
+        assert_eq!(error(r#"{"op":"other"}"#).field(), Some("op"));
+        assert_eq!(error(r#"{"op":"names"}"#).to_string(), "`uri` is missing");
+        assert!(error(r#"{"op":"edit","uri":"a/b","variables":{"A":{"op":"edit"}}}"#).is_unknown_field());
+
+        let set = BulkOperation::read(r#"{"op":"set","uri":"a","value":"hunter2"}"#).unwrap();
+        assert!(!format!("{set:?}").contains("hunter2"));
+    }
+}

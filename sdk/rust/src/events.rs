@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_api::events::EventDetails;
+use keyward_api::routes::events::WATCH_EVENTS;
 use keyward_model::OsEntropy;
 use keyward_sdk::sse::Parser;
 use keyward_sdk::time::Backoff;
 use reqwest::Response;
 use reqwest::header::HeaderValue;
-use serde::Deserialize;
 use tokio::sync::{Notify, OnceCell};
 
 use crate::cache::Change;
@@ -31,17 +32,6 @@ pub(crate) struct Subscription {
     started: OnceCell<()>,
     /// The first stream has sent something, or has failed.
     settled: Notify,
-}
-
-#[derive(Deserialize)]
-struct Event {
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    uri: Option<String>,
-    version: Option<u64>,
-    alias: Option<String>,
-    lease_id: Option<String>,
-    revalidate: Option<bool>,
 }
 
 impl Shared {
@@ -83,7 +73,7 @@ impl Shared {
     async fn follow_one(&self, last_id: &mut Option<HeaderValue>, backoff: &mut Backoff) -> Result<()> {
         let token = self.token(&mut Progress::default()).await?;
         let index = self.transport.current();
-        let mut request = Request::get("events");
+        let mut request = Request::get(WATCH_EVENTS.declaration.path);
         request.headers.insert("accept", HeaderValue::from_static("text/event-stream"));
         if let Some(id) = last_id {
             request.headers.insert("last-event-id", id.clone());
@@ -165,8 +155,9 @@ impl Shared {
         let now = self.now();
 
         // An event that cannot be read is one that was missed.
-        let Ok(event) = serde_json::from_str::<Event>(data) else { return self.events_missed(now) };
-        let change = match (event.kind.as_deref().unwrap_or(name), &event.uri) {
+        let Ok(event) = serde_json::from_str::<EventDetails>(data) else { return self.events_missed(now) };
+        let kind = if event.kind.is_empty() { name } else { &event.kind };
+        let change = match (kind, &event.uri) {
             ("version_disabled" | "secret_deleted" | "version_destroyed", _) => Change::Withdrawn(event.version),
             ("secret_destroyed", _) | ("rights_changed", Some(_)) => Change::Withdrawn(None),
             ("alias_moved", _) => Change::AliasMoved(event.alias.as_deref()),

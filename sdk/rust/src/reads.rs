@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyward_api::reads::ReadRequest;
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_model::OsEntropy;
-use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::cache::{Bounds, Entry, Fetched, Flight, Outcome, REFRESH_WAIT_MAX};
@@ -21,15 +22,8 @@ const MISSING_RETRY_MAX: Duration = Duration::from_secs(3);
 /// A caller asks this often for a secret that changes during each request, even if it has no time for retries.
 const OVERTAKEN_TRIES_MIN: usize = 3;
 
-#[derive(Serialize)]
-struct ReadRequest<'a> {
-    uri: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    purpose: Option<&'a str>,
-}
-
 pub(crate) fn read_request(reference: &Reference, purpose: Option<&str>) -> Result<Request> {
-    Request::post("secrets/read", &ReadRequest { uri: &reference.uri, purpose })
+    Request::to_route(&READ_SECRET.with(&ReadRequest::of(&*reference.uri, purpose)))
 }
 
 /// The next step of a caller.

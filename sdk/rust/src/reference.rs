@@ -96,6 +96,12 @@ impl Reference {
 
     /// The path of the whole secret on Vault's API. `section` is `data` or `aliases`.
     pub(crate) fn vault_path(&self, section: &str) -> Result<String> {
+        let [mount, path] = self.mount_and_path()?;
+        Ok(format!("{mount}/{section}/{path}"))
+    }
+
+    /// The place of a whole secret in a KV version 2 mount.
+    pub(crate) fn mount_and_path(&self) -> Result<[String; 2]> {
         if *self.uri != *self.secret {
             return Err(Error::configuration("this operation takes a reference without key, version and alias"));
         }
@@ -103,7 +109,7 @@ impl Reference {
         if uri.engine() != Some("kv2") {
             return Err(Error::configuration("this operation takes a secret of a KV version 2 mount"));
         }
-        Ok(format!("{}/{section}/{}", uri.mount(), uri.stored_path()))
+        Ok([uri.mount().to_owned(), uri.stored_path()])
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use keyward_api::sdk::{HOLDS_MAX, REPORT_PATH, Report};
+use keyward_api::routes::sdk::REPORT_CLIENT_STATE;
+use keyward_api::sdk::{HOLDS_MAX, Report};
 use keyward_model::{Id, OsEntropy};
 use serde::de::IgnoredAny;
 
@@ -57,7 +58,7 @@ impl Shared {
             stale_serves,
             refresh_failures,
         };
-        let Ok(request) = Request::post(REPORT_PATH, &report) else { return };
+        let Ok(request) = Request::to_route(&REPORT_CLIENT_STATE.with(&report)) else { return };
         if self.transport.once::<IgnoredAny>(&request, &token).await.is_ok() {
             let mut cache = self.cache();
             cache.stale_serves -= stale_serves;

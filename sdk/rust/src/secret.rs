@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use keyward_api::Hidden;
+use keyward_api::reads::SecretValue;
 use keyward_api::sdk::CacheGuidance;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use keyward_api::{Hidden, SecretJson};
+use serde::Deserialize;
 
 use crate::reference::Reference;
 use crate::{Error, Result};
@@ -29,31 +28,34 @@ struct Content {
     fields: BTreeMap<String, Hidden>,
 }
 
-/// The response to a read.
+/// The response to a read, which must have a value.
 #[derive(Deserialize)]
+#[serde(try_from = "SecretValue")]
 pub(crate) struct Read {
     version: Option<u64>,
-    data: BTreeMap<String, Field>,
+    fields: BTreeMap<String, Hidden>,
     pub(crate) cache: Option<CacheGuidance>,
 }
 
-/// A string, or else the JSON text of the value.
-struct Field(Hidden);
+impl TryFrom<SecretValue> for Read {
+    type Error = &'static str;
 
-impl<'de> Deserialize<'de> for Field {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let json = Hidden::new(Box::<str>::from(Box::<RawValue>::deserialize(deserializer)?));
-        if !json.expose().starts_with('"') {
-            return Ok(Self(json));
-        }
-        serde_json::from_str(json.expose()).map(Self).map_err(|_| D::Error::custom("invalid string"))
+    fn try_from(response: SecretValue) -> std::result::Result<Self, Self::Error> {
+        let fields = response.data.ok_or("no value")?.into_iter().map(|(key, json)| Some((key, text_of(&json)?)));
+        let fields = fields.collect::<Option<_>>().ok_or("invalid string")?;
+        Ok(Self { version: response.version, fields, cache: response.cache })
     }
+}
+
+/// A string, or else the JSON text of the value.
+fn text_of(value: &SecretJson) -> Option<Hidden> {
+    let json = value.expose().get();
+    if json.starts_with('"') { serde_json::from_str(json).ok() } else { Some(Hidden::new(json)) }
 }
 
 impl Secret {
     pub(crate) fn new(reference: Arc<Reference>, read: Read) -> Self {
-        let fields = read.data.into_iter().map(|(key, Field(text))| (key, text)).collect();
-        Self { content: Arc::new(Content { reference, version: read.version, fields }), is_stale: false }
+        Self { content: Arc::new(Content { reference, version: read.version, fields: read.fields }), is_stale: false }
     }
 
     /// The URI that was read, with its key and selector.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_api::kv::WriteOptions;
+use keyward_api::kv::{AliasMove, Aliases, WriteOptions};
+use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cache::Change;
 use crate::calls::Data;
@@ -26,11 +27,6 @@ struct Write<'a, T: ?Sized> {
 #[derive(Deserialize)]
 struct Written {
     version: u64,
-}
-
-#[derive(Deserialize)]
-struct Aliases {
-    aliases: BTreeMap<String, Option<u64>>,
 }
 
 impl Client {
@@ -87,8 +83,9 @@ impl Client {
         expected: Option<u64>,
     ) -> Result<()> {
         let reference = Reference::parse(reference)?;
-        let body = json!({ "alias": alias, "version": version, "expected_previous_version": expected });
-        let request = Request::post(reference.vault_path("aliases")?, &body)?.with_key();
+        let [mount, path] = reference.mount_and_path()?;
+        let call = MOVE_KV_ALIAS.at([&mount, &path], &AliasMove::new(alias, version, expected));
+        let request = Request::to_route(&call)?.with_key();
         self.check_mount(&request.path).await?;
         self.write::<Option<Data<IgnoredAny>>>(Some(reference), request).await.map(drop)
     }
@@ -106,10 +103,10 @@ impl Client {
     /// # Errors
     /// As [`Client::aliases`].
     pub async fn aliases_async(&self, reference: &str) -> Result<BTreeMap<String, u64>> {
-        let request = Request::get(Reference::parse(reference)?.vault_path("aliases")?);
+        let [mount, path] = Reference::parse(reference)?.mount_and_path()?;
+        let request = Request::get(LIST_KV_ALIASES.at([&mount, &path], &()).request.path());
         self.check_mount(&request.path).await?;
-        let Data { data: Aliases { aliases } } = self.send(request).await?;
-        Ok(aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect())
+        Ok(self.send::<Data<Aliases>>(request).await?.data.aliases)
     }
 
     /// Refuses a path whose mount is not KV version 2. One of version 1 would store the request as a secret.

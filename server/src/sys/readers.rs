@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_api::readers::{SecretReaders, VersionReader};
 use keyward_api::routes::backups::GET_ERASURE;
+use keyward_api::routes::secrets::LIST_READERS;
 use keyward_backup::destructions::erasure;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
@@ -13,6 +14,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Call, Endpoint, Handler, RunsOn, ScopeRule};
 use keyward_core::pipeline::pep::acl_verdict;
 use keyward_core::request::{Reply, Request};
@@ -32,12 +34,11 @@ use serde_json::Value;
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.readers",
-        pattern: "readers/**",
         scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
         family: Some(RouteFamily::Reports),
         audit: AUDIT,
         handler: Handler::Call(|worker, request, _, audit| parse(worker, request, Report::Readers, audit)),
-        ..Endpoint::READ
+        ..Endpoint::READ.serving(&LIST_READERS)
     },
     Endpoint {
         name: "sys.erasure",
@@ -74,12 +75,12 @@ fn parse(
     audit: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
     let tables = worker.tables()?;
-    let (prefix, accepts): (_, fn(&Mount) -> bool) = match report {
-        Report::Readers => ("sys/readers/", Mount::has_uris),
+    let (name, accepts): (_, fn(&Mount) -> bool) = match report {
+        Report::Readers => (LIST_READERS.captures(&request.path), Mount::has_uris),
         // The report itself explains which mounts it covers.
-        Report::Erasure => ("sys/erasure/", Mount::has_secrets),
+        Report::Erasure => (GET_ERASURE.captures(&request.path), Mount::has_secrets),
     };
-    let named = request.path.strip_prefix(prefix).and_then(|name| tables.mounts.resolve(name));
+    let named = name.and_then(|[name]| tables.mounts.resolve(name));
 
     // No policy has been checked yet, so the error must not tell which mounts exist.
     let named = named.filter(|(mount, path)| accepts(mount) && !path.is_empty() && canonical(path).is_ok());
@@ -92,8 +93,7 @@ fn parse(
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (readers, held) = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
-    let body = serde_json::to_vec(&render(readers, held, context.worker.app.barrier.now()));
-    Ok(ApiResponse::json(body.map_err(Refusal::internal)?))
+    respond(&LIST_READERS, &render(readers, held, context.worker.app.barrier.now()))
 }
 
 /// The report names members and backups, so the caller also needs the right to its own path.

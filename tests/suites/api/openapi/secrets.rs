@@ -42,6 +42,14 @@ fn secrets() {
     let conflict = api.refused("setAlias", &alias("current", json!({ "version": 2, "expectedPreviousVersion": 7 })));
     assert_eq!(conflict["actual"], 1);
     api.call("listAliases", &id);
+    api.set_up("secret/data/plain", &json!({ "data": { "a": "1" } }));
+    let plain = json!({ "mount": "secret", "path": "plain" });
+    let blue = json!({ "alias": "blue", "version": 1, "expected_previous_version": null });
+    api.call("moveKvAlias", &with(&plain, &json!({ "body": blue })));
+    assert_eq!(api.call("listKvAliases", &plain)["data"]["aliases"]["blue"], 1);
+    api.call("listReaders", &json!({ "path": "secret/prod/key" }));
+    api.post("setKeyClass", &json!({ "name": "theme", "class": "setting" }));
+    assert_eq!(api.call("listKeyClasses", &json!({}))["data"]["corrections"][0]["name"], "THEME");
     let removal = json!({ "alias": "next", "expectedVersion": 2, "If-Match": format!("\"{}\"", moved["revision"]) });
     api.call("removeAlias", &with(&id, &removal));
     api.call("setAlias", &alias("current", json!({ "version": 2, "expectedPreviousVersion": 1, "demote": "disable" })));
