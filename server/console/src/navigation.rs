@@ -1,8 +1,10 @@
 //! The sections of the console, and which of them a person can use.
 
 use keyward_api::envelope::ListQuery;
+use keyward_api::grants::GrantQuery;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::grants::LIST_GRANTS;
 use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REPORT_ACCESS, SEARCH_DIRECTORY};
 use keyward_api::routes::tenants::LIST_TENANTS;
 
@@ -111,7 +113,9 @@ async fn is_in_use(context: &Context, page: &str) -> bool {
         }
         "grants" => {
             let administers = context.permits([("update", GRANTS), ("sudo", GRANTS)]).await == [true; 2];
-            (Call::get("grants").query("all", if administers { "true" } else { "" }), "/grants/0")
+            let query = GrantQuery { limit: Some(1), all: administers.then_some(true), ..GrantQuery::default() };
+            let listed = context.call(LIST_GRANTS.with(&query)).await;
+            return listed.map_or_else(|it| !it.is_absent(), |page| !page.grants.is_empty() || page.next.is_some());
         }
         _ => return true,
     };

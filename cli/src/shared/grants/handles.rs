@@ -8,7 +8,7 @@ use keyward_model::Timestamp;
 use keyward_model::text::printable;
 use keyward_policy::Destination;
 use keyward_sdk::DpopSigner;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::destination::USE;
 use super::store::{GrantStore, StoredGrant};
@@ -117,7 +117,7 @@ pub(crate) fn show(
         grant_details.push(("handle", grant.handle.expose().to_owned()));
     }
 
-    session.output.print_details(&without_handles(handles, response), &grant_details)?;
+    session.output.print_details(&without_handles(handles, response, grants), &grant_details)?;
     if session.output.is_for_person() && is_for_use(grant) {
         session.output.hint(USE_HINT);
     } else if session.output.is_for_person() {
@@ -135,13 +135,13 @@ fn show_several(
     grants: &[IssuedGrant],
 ) -> Result<(), CliError> {
     if let Some(field) = session.output.field().filter(|field| response.get(field).is_none()).map(str::to_owned) {
-        // `-field` may name any member that the server sent.
-        if response["grants"].as_array().into_iter().flatten().all(|grant| grant.get(&field).is_none()) {
+        // `-field` may name any member of a grant.
+        let sent: Vec<_> = grants.iter().map(|grant| json!(grant)).collect();
+        if sent.iter().all(|grant| grant.get(&field).is_none()) {
             return Err(CliError::Usage(format!("there is no field `{field}` in the response")));
         }
 
-        let values: Vec<_> =
-            response["grants"].as_array().into_iter().flatten().map(|grant| cell(&grant[&field])).collect();
+        let values: Vec<_> = sent.iter().map(|grant| cell(&grant[&field])).collect();
         return session.output.text(&(values.join("\n") + "\n"));
     }
 
@@ -158,7 +158,7 @@ fn show_several(
         row.extend(handles.printed.then(|| printable(grant.handle.expose())));
         row
     };
-    session.output.rows(&without_handles(handles, response), &headers, grants.iter().map(row))?;
+    session.output.rows(&without_handles(handles, response, grants), &headers, grants.iter().map(row))?;
 
     if session.output.is_for_person() {
         session.output.hint(if grants.iter().any(is_for_use) {
@@ -194,16 +194,21 @@ fn is_for_use(grant: &IssuedGrant) -> bool {
     grant.summary.action == USE
 }
 
-fn without_handles(handles: &Handles, mut response: Value) -> Value {
+fn without_handles(handles: &Handles, mut response: Value, grants: &[IssuedGrant]) -> Value {
     if !handles.printed {
-        let several = response
-            .get_mut("grants")
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_object_mut);
-        several.for_each(|grant| drop(grant.remove("handle")));
-        response.as_object_mut().map(|grant| grant.remove("handle"));
+        remove_handles(&mut response, grants);
     }
     response
+}
+
+/// Handles are found by their text, so that none is printed under another name.
+fn remove_handles(value: &mut Value, grants: &[IssuedGrant]) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_handles(item, grants)),
+        Value::Object(members) => {
+            members.retain(|_, member| grants.iter().all(|grant| member.as_str() != Some(grant.handle.expose())));
+            members.values_mut().for_each(|member| remove_handles(member, grants));
+        }
+        _ => {}
+    }
 }

@@ -6,6 +6,7 @@ mod entry;
 mod inbox;
 mod terms;
 
+use keyward_api::routes::approvals::REQUEST_GRANT;
 use keyward_api::routes::team::BORROW_ACCESS;
 use keyward_approvals::approver::{self, CHANGES_PATH, keeps_right};
 use keyward_approvals::kind::set_audit_id;
@@ -130,7 +131,7 @@ async fn checked_path(context: &Context<'_>, terms: &Terms) -> Result<String, Re
 /// The caller of a route that needs no policy.
 fn requester(context: &Context<'_>) -> Result<Person, Refusal> {
     // A policy that denies requests for grants was written to keep its holders from asking.
-    for path in [BORROW_ACCESS.declaration.path, "sys/access-requests"] {
+    for path in [BORROW_ACCESS.declaration.path, REQUEST_GRANT.declaration.path] {
         if context.rights()?.is_denied(Operation::Update, path) {
             return Err(Refusal::Denied);
         }
