@@ -18,7 +18,7 @@ fn turning_approvals_on_needs_enough_approvers_or_force() {
         for (body, text) in [
             (json!({"approvals": 1}), "the server knows 1"),
             (json!({"approvals": 6, "force": true}), "from 0 to 5"),
-            (json!({"approvals": -1}), "from 0 to 5"),
+            (json!({"approvals": -1}), "`approvals` must be a whole number from 0"),
             (json!({"aprovals": 1}), "unknown parameter"),
             (json!({"break_glass_approvers": "nobody"}), "names no group"),
         ] {
