@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_api::incidents::{Item, ItemState};
+use keyward_api::routes::secrets::DISABLE_VERSION;
+use keyward_api::secret_changes::DisableRequest;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::author::Author;
@@ -18,7 +20,6 @@ use keyward_model::secret_uri::escaped;
 use keyward_model::{Id, Timestamp};
 use keyward_rotation::schedules;
 use keyward_state::Draft;
-use serde_json::json;
 
 use crate::inventory::{self, End, Holding, Inventory};
 use crate::record::{Record, time};
@@ -92,8 +93,9 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remaind
         found.holdings.push(match &record.summary.key {
             Some(key) if record.progress.disables_key => Holding::new(VARIABLE, key, End::Key(id, version)),
             _ => {
-                let route = format!("secrets/{}/versions/{version}/disable", id.to_uuid());
-                Holding::new(VERSION, &version.to_string(), End::post(route, json!({ "emergency": true })))
+                let request = DisableRequest { emergency: true, keys: Vec::new() };
+                let call = DISABLE_VERSION.at([&id.to_uuid(), &version.to_string()], &request);
+                Holding::new(VERSION, &version.to_string(), End::call(&call.request))
             }
         });
     }

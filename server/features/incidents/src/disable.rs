@@ -1,10 +1,15 @@
 //! Stops serving one leaked variable, and leaves the other variables of its secret alone.
 
+use keyward_api::bulk::BulkResponse;
+use keyward_api::bulk_operations::BulkRequest;
+use keyward_api::routes::bulk::RUN_BULK;
+use keyward_api::routes::secrets::DISABLE_VERSION;
+use keyward_api::secret_changes::DisableRequest;
+use keyward_api::variables::{BulkEdit, VariableEdit};
 use keyward_core::error::{Problem, Refusal};
 use keyward_model::{Id, secret_uri};
 use keyward_secrets::store::credentials::Classifier;
 use keyward_secrets::store::leaked::Content;
-use serde_json::json;
 
 use crate::copies::reported;
 use crate::record::Record;
@@ -36,8 +41,9 @@ pub(crate) async fn key(run: &Run<'_>, record: &Record, secret: Id, leaked: u64)
         return Ok(removal.unwrap_or_else(|| run.caller.request().id));
     }
 
-    let route = format!("secrets/{}/versions/{leaked}/disable", secret.to_uuid());
-    match run.post(&record.summary.id, &route, &json!({ "keys": [key] })).await {
+    let request = DisableRequest { emergency: false, keys: vec![key.to_owned()] };
+    let call = DISABLE_VERSION.at([&secret.to_uuid(), &leaked.to_string()], &request);
+    match run.send(&record.summary.id, &call.request).await {
         // With `max_versions=1`, the removal has erased the version.
         Err(refusal) if refusal.problem() == Problem::SECRET_VERSION_NOT_FOUND => removal.ok_or(refusal),
         sent => sent.map(|(request, _)| request),
@@ -50,20 +56,13 @@ async fn remove(run: &Run<'_>, record: &Record, key: &str, current: Option<u64>)
     let uri = secret.and_then(|(mount, path)| secret_uri::of(mount.scheme(), mount.path.trim_end_matches('/'), path));
     let failure = |cause: &str| Refusal::malformed(format!("`{key}` is still served: {cause}; {ALTERNATIVE}"));
     let uri = uri.ok_or_else(|| failure("its secret's name is not valid in a URI"))?;
-    let edit = json!({
-        "op": "edit",
-        "uri": uri,
-        "expected_version": current,
-        "variables": { key: { "remove": true } },
-    });
+    let edit = BulkEdit { uri, expected_version: current, ..BulkEdit::of([(key.to_owned(), VariableEdit::remove())]) };
 
-    let body = json!({ "operations": [edit], "continue_on_error": true });
-    let (request, response) = run.post(&record.summary.id, "bulk", &body).await?;
-    let result = &response["results"][0];
-    if result["status"] == "done" {
+    let call = RUN_BULK.with(&BulkRequest { continue_on_error: true, ..BulkRequest::of([edit]) });
+    let (request, response) = run.send(&record.summary.id, &call.request).await?;
+    let result = call.read(&response).and_then(BulkResponse::only).map_err(Refusal::internal)?;
+    if result.is_done() {
         return Ok(request);
     }
-
-    let cause = ["detail", "title", "code"].into_iter().find_map(|member| result[member].as_str());
-    Err(failure(&format!("its removal was refused ({})", cause.unwrap_or_default())))
+    Err(failure(&format!("its removal was refused ({})", result.cause().unwrap_or_default())))
 }

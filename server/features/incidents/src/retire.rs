@@ -7,6 +7,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use keyward_api::incidents::{Item, ItemState, Kind};
+use keyward_api::routes::secrets::DISABLE_VERSION;
+use keyward_api::secret_changes::DisableRequest;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::{Mount, MountTable};
@@ -57,7 +59,11 @@ impl Target {
                 Some((mount, below)) if !mount.is_local() => {
                     (format!("{}delete/{below}", mount.path), json!({ "versions": [number] }))
                 }
-                _ => (format!("secrets/{}/versions/{number}/disable", id.to_uuid()), json!({ "keys": keys })),
+                _ => {
+                    let request = DisableRequest { emergency: false, keys: keys.clone() };
+                    let mut request = DISABLE_VERSION.at([&id.to_uuid(), &number.to_string()], &request).request;
+                    (request.path(), request.body.take().unwrap_or_default())
+                }
             },
             Self::Link { accessor } => (REVOKE_PATH.into(), json!({ "accessor": accessor })),
         }

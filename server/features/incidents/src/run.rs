@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use keyward_api::directory::short_name;
 use keyward_api::incidents::{Event, ItemState};
+use keyward_api::route::EncodedRequest;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Detail, Refusal};
@@ -103,6 +104,11 @@ impl<'a> Run<'a> {
     /// Sends a POST for the incident with this name. `path` is not escaped yet.
     pub(crate) async fn post(&self, incident: &str, path: &str, body: &Value) -> Result<(Id, Value), Refusal> {
         self.caller.send(self.worker, (Method::POST, &escaped(path)), body, incident).await
+    }
+
+    /// Like [`Self::post`], for one of Keyward's own routes that has a body and no query.
+    pub(crate) async fn send(&self, incident: &str, request: &EncodedRequest) -> Result<(Id, Value), Refusal> {
+        self.post(incident, &request.path(), request.body.as_ref().unwrap_or(&Value::Null)).await
     }
 
     /// The audit record of a command of the incident.
