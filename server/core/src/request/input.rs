@@ -75,24 +75,9 @@ impl<'a> Members<'a> {
     /// # Errors
     /// An unknown member, or both `mount` and `uri` (which already names a mount).
     pub fn of(body: Option<&'a Object<'a>>, known: &[&str]) -> Result<Self, Refusal> {
-        Self::within(object(body)?, known)
-    }
-
-    /// Checks a nested object against the `known` members.
-    ///
-    /// # Errors
-    /// An unknown member.
-    pub fn within(object: Raw<'a>, known: &[&str]) -> Result<Self, Refusal> {
+        let object = object(body)?;
         let unknown = object.members().any(|(name, _)| !known.contains(&name.as_ref()));
         if unknown { Err(Refusal::Problem(Problem::UNKNOWN_FIELD)) } else { Ok(Self(object)) }
-    }
-
-    /// Reads a message of which each route takes only some members.
-    ///
-    /// # Errors
-    /// It is not a `T`.
-    pub fn read<T: DeserializeOwned>(self) -> Result<T, Refusal> {
-        Ok(keyward_api::parse_text(self.0.text(), Null::Invalid)?)
     }
 
     /// Returns a member as raw JSON.

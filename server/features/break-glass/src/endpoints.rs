@@ -91,7 +91,7 @@ fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 }
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let wanted = input::request(context, input::body(context, &REQUEST_EMERGENCY_ACCESS)?)?;
+    let wanted = input::request(context, context.input(&REQUEST_EMERGENCY_ACCESS)?)?;
     let emergency = request::create(context, &wanted).await?;
     respond(&REQUEST_EMERGENCY_ACCESS, &view::of(context.worker, &emergency, true)?)
 }
@@ -99,28 +99,28 @@ async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
     context.worker.check_may_administer(context.session()?)?;
-    let Approval { sha256, comment, reason } = input::body(context, &APPROVE_EMERGENCY_ACCESS)?;
+    let Approval { sha256, comment, reason } = context.input(&APPROVE_EMERGENCY_ACCESS)?;
     let emergency = answer::approve(&viewer, id, sha256.as_deref(), &input::comment(comment, reason)?).await?;
     respond(&APPROVE_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let Comment { comment, reason } = input::body(context, &REJECT_EMERGENCY_ACCESS)?;
+    let Comment { comment, reason } = context.input(&REJECT_EMERGENCY_ACCESS)?;
     let emergency = answer::reject(&viewer, id, &input::comment(comment, reason)?).await?;
     respond(&REJECT_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn close(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let Comment { comment, reason } = input::body(context, &CLOSE_EMERGENCY_ACCESS)?;
+    let Comment { comment, reason } = context.input(&CLOSE_EMERGENCY_ACCESS)?;
     let emergency = answer::close(&viewer, id, &input::comment(comment, reason)?).await?;
     respond(&CLOSE_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }
 
 async fn review(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let viewer = Viewer::of(context)?;
-    let ReviewRequest { outcome, notes } = input::body(context, &REVIEW_EMERGENCY_ACCESS)?;
+    let ReviewRequest { outcome, notes } = context.input(&REVIEW_EMERGENCY_ACCESS)?;
     let emergency = answer::review(&viewer, id, outcome, &notes.unwrap_or_default()).await?;
     respond(&REVIEW_EMERGENCY_ACCESS, &viewer.describe(&emergency)?)
 }

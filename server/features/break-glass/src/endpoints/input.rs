@@ -1,7 +1,6 @@
 //! Parses the requests about emergency accesses.
 
 use keyward_api::break_glass::{EmergencyQuery, Request, SECRETS_MAX, TicketParts, TicketReference};
-use keyward_api::route::Route;
 use keyward_cedar::Action;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
@@ -11,21 +10,9 @@ use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{ARN_PREFIX, Form};
 use keyward_wire::fields::Params;
 use keyward_wire::json::Kind;
-use serde::de::DeserializeOwned;
 
 use crate::request::EmergencyInput;
 use crate::viewer::Filter;
-
-/// Reads a body, and requires an empty query.
-pub(super) fn body<In: DeserializeOwned, Out, const N: usize>(
-    context: &Context<'_>,
-    route: &Route<In, Out, N>,
-) -> Result<In, Refusal> {
-    if !context.request.query.is_empty() {
-        return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
-    }
-    context.input(route)
-}
 
 pub(super) fn request(context: &Context<'_>, request: Request) -> Result<EmergencyInput, Refusal> {
     let names = match (request.uri, request.uris.len()) {
