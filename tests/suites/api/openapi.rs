@@ -10,6 +10,7 @@ mod reviews;
 mod routes;
 mod schema;
 mod secrets;
+mod team;
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -35,12 +36,16 @@ const TESTED_TAGS: &[&str] = &[
     "hooks",
     "incidents",
     "leases",
+    "logins",
+    "mfa",
     "notifications",
     "policies",
     "reports",
     "rotations",
     "sdk",
     "secrets",
+    "team",
+    "tenants",
 ];
 
 static DOCUMENT: LazyLock<Value> =
