@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -138,28 +139,65 @@ func refusal(status int, header http.Header, body []byte) *Error {
 		retryAfter:   retryAfter(header),
 		notRetryable: doc.Retryable != nil && !*doc.Retryable,
 	}
-	isVault := doc.Code == ""
-	// On Vault's paths, only the challenge of RFC 9449 tells a refused proof from a refused token.
-	for _, code := range []string{"use_dpop_nonce", "invalid_dpop_proof"} {
-		if status == 401 && strings.Contains(header.Get("WWW-Authenticate"), code) {
-			e.Code = strings.ToUpper(code)
-			return e
+	cause := header.Get("Keyward-Cause")
+	if header.Get("Keyward-Code") == "" {
+		var code string
+		code, cause = implied(status, header, parts)
+		e.Code = cmp.Or(e.Code, code)
+	}
+	switch {
+	// Other codes with status 401 are about a grant or a proof, and say nothing against the token.
+	case e.Code == "INVALID_TOKEN", e.Code == "" && status == 401:
+		e.Kind, e.tokenRejected = ErrUnauthenticated, true
+	case e.Code == "CAS_MISMATCH", e.Code == "ALIAS_CAS_MISMATCH":
+		e.Kind = ErrConflict
+	}
+	e.notRetryable = e.notRetryable || cause == "STORE_UNCONFIRMED"
+	isUnchanged := slices.Contains(withoutEffect, e.Code) || slices.Contains(withoutEffect, cause)
+	e.mayHaveActed = status >= 500 && e.transient() && !isUnchanged
+	return e
+}
+
+// withoutEffect has the codes and causes of a 5xx that certainly changed nothing.
+var withoutEffect = []string{
+	"SEALED", "AUDIT_UNAVAILABLE", "REPLAY_STORE_FULL", "EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED",
+	"NO_LEADER", "REPLICA_CUT_OFF", "IDEMPOTENCY_LIMIT",
+}
+
+// words has the starts of the messages of Vault, OpenBao and Keyward 0.22, which send no Keyward-Code.
+var words = []struct {
+	status             int
+	start, code, cause string
+}{
+	{400, "check-and-set parameter did not match", "CAS_MISMATCH", ""},
+	{400, "alias does not point to the expected version", "ALIAS_CAS_MISMATCH", ""},
+	{403, "invalid token", "INVALID_TOKEN", ""},
+	{503, "Vault is sealed", "SEALED", ""},
+	{503, "the audit record could not be written", "AUDIT_UNAVAILABLE", ""},
+	{503, "an audit sink is down", "AUDIT_UNAVAILABLE", ""},
+	{503, "there is no leader", "", "NO_LEADER"},
+	{503, "this replica is cut off", "", "REPLICA_CUT_OFF"},
+	{503, "too many writes with an Idempotency-Key", "", "IDEMPOTENCY_LIMIT"},
+	{503, "the store did not confirm", "", "STORE_UNCONFIRMED"},
+}
+
+// implied returns the code and the cause of a response that has no Keyward-Code.
+func implied(status int, header http.Header, messages []string) (code, cause string) {
+	// Only the challenge of RFC 9449 tells a refused proof from a refused token.
+	for _, challenge := range []string{"use_dpop_nonce", "invalid_dpop_proof"} {
+		if status == 401 && strings.Contains(header.Get("WWW-Authenticate"), challenge) {
+			return strings.ToUpper(challenge), ""
 		}
 	}
-	// Other codes with status 401 are about a grant or a proof, and say nothing against the token.
-	if e.Code == "INVALID_TOKEN" || isVault && (status == 401 || status == 403 && strings.Contains(e.message, "invalid token")) {
-		e.Kind, e.tokenRejected = ErrUnauthenticated, true
+	const separator = "\n\t* " // of the errors in one of Vault's lists
+	for text := range strings.SplitSeq(strings.Join(messages, separator), separator) {
+		for _, row := range words {
+			if row.status == status && strings.HasPrefix(text, row.start) {
+				return row.code, row.cause
+			}
+		}
 	}
-	if isVault && status == 503 && strings.Contains(e.message, "Vault is sealed") {
-		e.Code = "SEALED"
-	}
-	switch e.Code {
-	case "SEALED", "AUDIT_UNAVAILABLE", "REPLAY_STORE_FULL", "EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED":
-	default:
-		isUnchanged := strings.Contains(e.message, "nothing was changed") || strings.Contains(e.message, "nothing was done")
-		e.mayHaveActed = status >= 500 && e.transient() && !isUnchanged
-	}
-	return e
+	return "", ""
 }
 
 func kindOf(status int) Kind {

@@ -44,7 +44,7 @@ func (c *Client) put(ctx context.Context, reference string, data map[string]any,
 	}
 	body["data"] = data
 	var response writeResponse
-	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}, "CAS_MISMATCH"); err != nil {
+	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}); err != nil {
 		return 0, err
 	}
 	return response.Data.Version, nil
@@ -99,24 +99,16 @@ func (c *Client) SetAlias(ctx context.Context, reference, alias string, version,
 	if expected > 0 {
 		body["expected_previous_version"] = expected
 	}
-	return c.change(ctx, ref, request{path: path, body: body}, "ALIAS_CAS_MISMATCH").orNil()
+	return c.change(ctx, ref, request{path: path, body: body}).orNil()
 }
 
-var mismatchText = map[string]string{
-	"CAS_MISMATCH":       "check-and-set parameter did not match",
-	"ALIAS_CAS_MISMATCH": "does not point to the expected version",
-}
-
-// change sends a write to one of Vault's paths, where a failed comparison is a 400 without a code.
-func (c *Client) change(ctx context.Context, ref reference, r request, mismatchCode string) *Error {
+// change sends a write to one of Vault's paths.
+func (c *Client) change(ctx context.Context, ref reference, r request) *Error {
 	if err := c.checkMount(ctx, ref); err != nil {
 		return err
 	}
 	r.repetition = repeatWithKey
 	_, err := c.call(ctx, r)
-	if err != nil && err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, mismatchText[mismatchCode]) {
-		err.Kind, err.Code = ErrConflict, mismatchCode
-	}
 	c.afterChange(ref, err)
 	return err
 }

@@ -40,6 +40,23 @@ func TestFailedWriteKeepsTheValueForTheOutage(t *testing.T) {
 	}
 }
 
+func TestCodeOfAnErrorCountsBeforeItsWords(t *testing.T) {
+	for _, c := range []struct {
+		code, cause, message string
+		mayHaveActed         bool
+	}{
+		{"UNAVAILABLE", "NO_LEADER", "other words", false},
+		{"UNAVAILABLE", "", "there is no leader", true},
+		{"", "", "there is no leader", false},
+		{"", "", "cannot write secret/there is no leader", true},
+	} {
+		header := http.Header{"Keyward-Code": {c.code}, "Keyward-Cause": {c.cause}}
+		if err := refusal(503, header, []byte(`{"errors":["`+c.message+`"]}`)); err.mayHaveActed != c.mayHaveActed {
+			t.Errorf("%+v: mayHaveActed is %t", c, err.mayHaveActed)
+		}
+	}
+}
+
 func TestWriteIsNotRepeatedAfterASuspensionThatOutlastsItsKey(t *testing.T) {
 	scenario(t, func(f *fake) {
 		f.on(writePath, func(*http.Request) (int, string) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use keyward_api::Hidden;
-use keyward_api::error::Warning;
+use keyward_api::error::{Code, Warning};
 use keyward_api::incidents::{self as api, Action, ID_PREFIX, Incident, IncidentQuery, ItemState, RowKind};
 use keyward_api::route::Call;
 use keyward_api::routes::incidents as routes;
@@ -365,7 +365,8 @@ fn send_open(session: &mut Session, client: &Client, call: &Call<Incident>) -> R
     let mut progress = Progress::default();
     loop {
         match with_timer(session, || client.call(call)) {
-            Err(keyward_sdk::Error::Refused(refusal)) if progress.advances(session, &refusal.errors) => {}
+            Err(keyward_sdk::Error::Refused(refusal))
+                if refusal.is(Code::SEARCH_GOES_ON) && progress.is_new(session, &refusal.errors.concat()) => {}
             result => return Ok(result?),
         }
     }
@@ -403,9 +404,13 @@ struct Progress(HashSet<String>);
 impl Progress {
     /// Shows a new state. If there is none, a further request would not help.
     fn advances(&mut self, session: &mut Session, texts: &[String]) -> bool {
-        let Some(warning) = texts.iter().find(|text| Warning::SearchGoesOn.matches(text)) else { return false };
-        session.output.hint(warning.rsplit_once(';').map_or(warning.as_str(), |(state, _)| state));
-        self.0.insert(warning.clone())
+        texts.iter().find(|text| Warning::SearchGoesOn.matches(text)).is_some_and(|text| self.is_new(session, text))
+    }
+
+    /// Shows the state that `text` begins with, and returns whether it has changed.
+    fn is_new(&mut self, session: &mut Session, text: &str) -> bool {
+        session.output.hint(text.rsplit_once(';').map_or(text, |(state, _)| state));
+        self.0.insert(text.to_owned())
     }
 }
 

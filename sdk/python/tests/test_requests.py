@@ -76,6 +76,22 @@ def test_a_failed_write_does_not_keep_its_data(server, connect, data):
     assert vars(pickle.loads(pickle.dumps(raised.value))) == vars(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("code", "message", "kind"),
+    [
+        ("CAS_MISMATCH", "other words", keyward.ConflictError),
+        ("INVALID_FIELD", "check-and-set parameter did not match", keyward.InvalidError),
+    ],
+)
+def test_the_code_of_an_error_counts_before_its_words(server, connect, code, message, kind):
+    body = f'{{"errors": ["{message}"]}}'
+    head = f"HTTP/1.1 400 X\r\nKeyward-Code: {code}\r\nContent-Length: {len(body)}\r\n\r\n"
+    server.on(WRITE, (head + body).encode())
+    with pytest.raises(kind) as raised:
+        connect().put("secret/prod/db", {"a": "b"}, cas=1)
+    assert raised.value.code == code
+
+
 def test_nothing_prints_or_pickles_a_value(server, connect):
     server.on("leases", lease("ls_1"))
     client = connect()

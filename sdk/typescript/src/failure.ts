@@ -25,14 +25,35 @@ export interface Failure {
 
 const TEXT_MAX = 1000;
 const RETRY_AFTER_MAX = 300_000;
-const CODES_WITHOUT_EFFECT = /^(AUDIT_UNAVAILABLE|REPLAY_STORE_FULL|EGRESS_CONNECT_FAILED|EGRESS_TLS_FAILED)$/;
 
-/** Vault's paths send these errors without a code. */
-const VAULT_CODES: readonly [status: number, text: string, code: string][] = [
-  [400, "check-and-set parameter did not match", "CAS_MISMATCH"],
-  [400, "alias does not point to the expected version", "ALIAS_CAS_MISMATCH"],
-  [403, "invalid token", "INVALID_TOKEN"],
-  [503, "Vault is sealed", "SEALED"],
+/** The codes and causes of a 5xx that certainly changed nothing. */
+const WITHOUT_EFFECT = new Set<string | undefined>([
+  "AUDIT_UNAVAILABLE",
+  "REPLAY_STORE_FULL",
+  "EGRESS_CONNECT_FAILED",
+  "EGRESS_TLS_FAILED",
+  "NO_LEADER",
+  "REPLICA_CUT_OFF",
+  "IDEMPOTENCY_LIMIT",
+]);
+
+interface Codes {
+  readonly code?: string | undefined;
+  readonly cause?: string | undefined;
+}
+
+/** The starts of the messages of Vault, OpenBao and Keyward 0.22, which send no `Keyward-Code`. */
+const WORDS: readonly [status: number, start: string, codes: Codes][] = [
+  [400, "check-and-set parameter did not match", { code: "CAS_MISMATCH" }],
+  [400, "alias does not point to the expected version", { code: "ALIAS_CAS_MISMATCH" }],
+  [403, "invalid token", { code: "INVALID_TOKEN" }],
+  [503, "Vault is sealed", { code: "SEALED" }],
+  [503, "the audit record could not be written", { code: "AUDIT_UNAVAILABLE" }],
+  [503, "an audit sink is down", { code: "AUDIT_UNAVAILABLE" }],
+  [503, "there is no leader", { cause: "NO_LEADER" }],
+  [503, "this replica is cut off", { cause: "REPLICA_CUT_OFF" }],
+  [503, "too many writes with an Idempotency-Key", { cause: "IDEMPOTENCY_LIMIT" }],
+  [503, "the store did not confirm", { cause: "STORE_UNCONFIRMED" }],
 ];
 
 /** The least wait before the next attempt, for errors that have one. `Infinity` means that waiting does not help. */
@@ -75,12 +96,12 @@ function documented(
       .trim()
       .slice(0, TEXT_MAX) || undefined;
 
-  const text = [document.title, document.detail, ...(errors ?? [])].filter(asString).join(": ");
-  const code =
-    name(document.code ?? headers["keyward-code"]) ??
-    // On Vault's paths, only the challenge of RFC 9449 tells a refused proof from a refused token.
-    /use_dpop_nonce|invalid_dpop_proof/.exec(asString(headers["www-authenticate"]) ?? "")?.[0].toUpperCase() ??
-    VAULT_CODES.find((known) => known[0] === status && text.includes(known[1]))?.[2];
+  const messages = [document.title, document.detail, ...(errors ?? [])].flatMap((each) => asString(each) || []);
+  const text = messages.join(": ");
+  const codes: Codes = headers["keyward-code"]
+    ? { code: name(headers["keyward-code"]), cause: name(headers["keyward-cause"]) }
+    : implied(status, asString(headers["www-authenticate"]) ?? "", messages);
+  const code = name(document.code) ?? codes.code;
   const hint = printable(document.hint ?? headers["keyward-hint"]);
   const message = `${printable(text) ?? "the server refused the request"} (${[status, code].join(" ").trim()})`;
   const error = new (errorClass(status, code))(hint ? `${message}; ${hint}` : message, {
@@ -91,15 +112,24 @@ function documented(
     decisionId: name(document.decision_id ?? headers["keyward-decision"]),
   });
   const unseen = code === "SEALED" || status === 429;
-  const unchanged = CODES_WITHOUT_EFFECT.test(code ?? "") || /nothing was (changed|done)/.test(text);
+  const unchanged = WITHOUT_EFFECT.has(code) || WITHOUT_EFFECT.has(codes.cause);
   return {
     error,
     harmless: status < 500 || status === 501 || unseen || unchanged,
     unseen,
     // Vault's paths have no `retryable`.
-    final: status >= 500 && (document.retryable === false || text.includes("the store did not confirm")),
+    final: status >= 500 && (document.retryable === false || codes.cause === "STORE_UNCONFIRMED"),
     tokenRejected: error.kind === "unauthenticated" && /^(INVALID_TOKEN|UNAUTHENTICATED|)$/.test(code ?? ""),
   };
+}
+
+/** The code and the cause of a response that has no `Keyward-Code`. */
+function implied(status: number, challenge: string, messages: string[]): Codes {
+  // Only the challenge of RFC 9449 tells a refused proof from a refused token.
+  const code = /use_dpop_nonce|invalid_dpop_proof/.exec(challenge)?.[0].toUpperCase();
+  if (code) return { code };
+  const errors = messages.flatMap((message) => message.split("\n\t* "));
+  return WORDS.find((row) => row[0] === status && errors.some((error) => error.startsWith(row[1])))?.[2] ?? {};
 }
 
 /** The error of a change that may have taken effect. */

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 
 import { type ExecuteRequest, UnavailableError } from "../src/index.js";
-import { retryAfter } from "../src/failure.js";
+import { refusal, retryAfter } from "../src/failure.js";
 import { parseObject } from "../src/json.js";
 import { Retries } from "../src/retries.js";
 import { Timing } from "../src/time.js";
@@ -111,6 +111,18 @@ test("a refusal after a lost response does not prove the outcome, and a new toke
     });
     const { kind, outcomeUnknown } = await failure(client.put("secret/a", { a: "b" }));
     assert.deepEqual([kind, outcomeUnknown, server.seen("secret/data/a").length], ["unavailable", true, 2]);
+  }
+});
+
+test("the code of an error counts before its words", () => {
+  for (const [headers, message, harmless] of [
+    [{ "keyward-code": "UNAVAILABLE", "keyward-cause": "NO_LEADER" }, "other words", true],
+    [{ "keyward-code": "UNAVAILABLE" }, "there is no leader", false],
+    [{}, "there is no leader", true],
+    [{}, "cannot write secret/there is no leader", false],
+  ] as const) {
+    const response = { status: 503, headers, text: JSON.stringify({ errors: [message] }) };
+    assert.equal(refusal("https://a.invalid", response, (text) => text).harmless, harmless, message);
   }
 });
 

@@ -93,6 +93,7 @@ codes! {
         MFA_NOT_ENROLLED = "The caller has no second factor";
         MFA_ENFORCEMENT_UNMET = "The login lacks a second factor that an enforcement demands";
         SUBJECT_NOT_FOUND = "A question about access names nobody";
+        SEARCH_GOES_ON = "The search for a leaked value in other stores is not complete, and the same request continues it";
         CAS_REQUIRED = "The write must name the version that it replaces";
         POLICY_EXISTS = "The ACL policy to create exists";
         OVERTAKEN = "The object has changed since the read that the write rests on";

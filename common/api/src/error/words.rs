@@ -83,7 +83,7 @@ const ERRORS: &[(&[u16], Pattern, Code)] = &[
     (&[401], Starts("The DPoP proof is not valid"), Code::INVALID_DPOP_PROOF),
     (&[400], Is("wrapping token is not valid or does not exist"), Code::INVALID_WRAPPING_TOKEN),
     (&[500], Ends("does not exist during renewal"), Code::ROLE_DELETED),
-    // Logins.
+    // Logins and incidents.
     (&[400], Is("invalid username or password"), Code::WRONG_PASSWORD),
     (&[400], Has("invalid credentials"), Code::WRONG_PASSWORD),
     (&[400], Is("invalid role or secret ID"), Code::WRONG_SECRET_ID),
@@ -98,6 +98,7 @@ const ERRORS: &[(&[u16], Pattern, Code)] = &[
     (&[400], Starts("no second factor is set up"), Code::MFA_NOT_ENROLLED),
     (&[403], Starts("failed to satisfy enforcement"), Code::MFA_ENFORCEMENT_UNMET),
     (&[400], Is("`subject` does not exist"), Code::SUBJECT_NOT_FOUND),
+    (&[400], Ends(SEARCH_GOES_ON), Code::SEARCH_GOES_ON),
     // Engines.
     (&[400], Starts("check-and-set parameter did not match"), Code::CAS_MISMATCH),
     (&[400], Starts("check-and-set parameter required"), Code::CAS_REQUIRED),
@@ -130,7 +131,7 @@ const WARNINGS: &[(Pattern, Warning)] = &[
     (Starts("No token found"), Warning::NoTokenFound),
     (Starts("TTL of"), Warning::TtlCapped),
     (Ends("`limit=none` lists all"), Warning::LeasesCut),
-    (Ends(SEARCH_GOES_ON), Warning::SearchGoesOn),
+    (Has(SEARCH_GOES_ON), Warning::SearchGoesOn),
     (Has(NOT_ROTATED), Warning::NotRotated),
 ];
 

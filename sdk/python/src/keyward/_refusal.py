@@ -17,11 +17,16 @@ from ._http import Response
 
 _TEXT_LENGTH_MAX = 1000
 _RETRY_AFTER_SECONDS_MAX = 300
-# Vault's paths have only a text for these.
-_CONFLICTS = {
-    "check-and-set parameter did not match": "CAS_MISMATCH",
-    "does not point to the expected version": "ALIAS_CAS_MISMATCH",
-}
+# Vault, OpenBao and Keyward 0.22 send no `Keyward-Code`. A row has the status, the start of a message, the code and the
+# cause.
+_WORDS = (
+    (400, "check-and-set parameter did not match", "CAS_MISMATCH", None),
+    (400, "alias does not point to the expected version", "ALIAS_CAS_MISMATCH", None),
+    (403, "invalid token", "INVALID_TOKEN", None),
+    (503, "Vault is sealed", "SEALED", None),
+    (503, "it is not known whether", None, "OUTCOME_UNKNOWN"),
+    (503, "the store did not confirm", None, "STORE_UNCONFIRMED"),
+)
 _BY_STATUS: dict[int, type[KeywardError]] = {
     401: UnauthenticatedError,
     403: DeniedError,
@@ -41,6 +46,7 @@ class Refusal:
         """Reads the response. Texts in `concealed` are removed from it, in case a proxy quotes the request."""
         self._concealed = [text for text in concealed if text]
         self._status = status = response.status
+        self._cause = response.headers.get("Keyward-Cause")
         document = _json.parse_object(response.body)
         is_problem = bool(_json.string(document.get("code")) and ("title" in document or "status" in document))
         errors = document.get("errors")
@@ -48,7 +54,7 @@ class Refusal:
             is_problem or (isinstance(errors, list) and all(isinstance(each, str) for each in errors))
         )
         if not self.is_document:
-            self._text, self._retryable = "", True
+            self._retryable = True
             message = f"{action}: the response with status {status} is not the expected JSON"
             self.error: KeywardError = UnavailableError(message, status=status, retry_after=_retry_after(response))
             return
@@ -57,21 +63,18 @@ class Refusal:
             return self._clean(document.get(name) or response.headers.get(header))
 
         texts = [document.get("title"), document.get("detail")] if is_problem else document["errors"]
-        self._text = self._clean(": ".join(filter(None, map(_json.string, texts)))) or ""
+        text = self._clean(": ".join(filter(None, map(_json.string, texts))))
         self._retryable = document.get("retryable") is not False
         code, hint = member("code", "Keyward-Code"), member("hint", "Keyward-Hint")
+        if "Keyward-Code" not in response.headers:
+            implied, self._cause = _implied(response, filter(None, map(_json.string, texts)))
+            code = code or implied
         kind = _BY_STATUS.get(status, UnavailableError if status >= 500 else InvalidError)
-        if status == 403 and "invalid token" in self._text:
-            kind, code = UnauthenticatedError, "INVALID_TOKEN"
-        for text, conflict in _CONFLICTS.items():
-            if status == 400 and text in self._text:
-                kind, code = ConflictError, conflict
-        if status == 503 and self._text == "Vault is sealed":
-            code = "SEALED"
-        # On Vault's paths, only the challenge of RFC 9449 tells a refused proof from a refused token.
-        if challenge := re.search("use_dpop_nonce|invalid_dpop_proof", response.headers.get("WWW-Authenticate", "")):
-            code = challenge[0].upper()
-        summary = f"{action}: {self._text or 'refused'} ({status}{f' {code}' if code else ''})"
+        if code == "INVALID_TOKEN":
+            kind = UnauthenticatedError
+        elif code in ("CAS_MISMATCH", "ALIAS_CAS_MISMATCH"):
+            kind = ConflictError
+        summary = f"{action}: {text or 'refused'} ({status}{f' {code}' if code else ''})"
         self.error = kind(
             f"{summary}; hint: {hint}" if hint else summary,
             status=status,
@@ -100,14 +103,26 @@ class Refusal:
     @property
     def forbids_retry(self) -> bool:
         """A write to an external store is not made safe by its key."""
-        return self._status >= 500 and (not self._retryable or "the store did not confirm" in self._text)
+        return self._status >= 500 and (not self._retryable or self._cause == "STORE_UNCONFIRMED")
 
     @property
     def changed_nothing(self) -> bool:
         """Whether a write certainly had no effect."""
         if self._status == 503 and self.is_document:
-            return not self.forbids_retry and "it is not known whether" not in self._text
+            return not self.forbids_retry and self._cause != "OUTCOME_UNKNOWN"
         return self.is_document and not (self.error.transient and self._status >= 500)
+
+
+def _implied(response: Response, messages: Iterable[str]) -> tuple[str | None, str | None]:
+    """Returns the code and the cause of a response that has no `Keyward-Code`."""
+    # Only the challenge of RFC 9449 tells a refused proof from a refused token.
+    if challenge := re.search("use_dpop_nonce|invalid_dpop_proof", response.headers.get("WWW-Authenticate", "")):
+        return challenge[0].upper(), None
+    errors = [error for message in messages for error in message.split("\n\t* ")]
+    for status, start, code, cause in _WORDS:
+        if status == response.status and any(error.startswith(start) for error in errors):
+            return code, cause
+    return None, None
 
 
 def _retry_after(response: Response) -> float | None:

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use keyward_api::error::Code;
 use keyward_api::incidents::{Kind, Row, named};
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
@@ -89,7 +90,7 @@ pub(crate) async fn by_value(run: &Run<'_>, record: &mut Record, leaked: &str) -
     let mut parts = BTreeSet::new();
     let (mut variables, sweep) = Box::pin(variables_in(caller, &text, &mut parts)).await?;
     if let Some(progress) = super::progress(&sweep) {
-        return Err(Refusal::malformed(progress));
+        return Err(Refusal::malformed_as(Code::SEARCH_GOES_ON, progress));
     }
     let has_all_roles = Box::pin(roles::find_in(caller, &text, &mut variables, &mut parts)).await?;
     let is_whole = sweep.is_whole() && has_all_roles;
