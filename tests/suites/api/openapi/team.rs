@@ -20,7 +20,7 @@ fn team() {
     api.call("renamePerson", &json!({ "name": "bob", "body": { "name": "carl" } }));
     api.call("getPerson", &ann);
     assert_eq!(api.call("listPeople", &json!({}))["data"]["members"][1]["name"], "carl");
-    api.call("getConnection", &json!({ "address": api.server.address.to_string() }));
+    api.call("getConnection", &json!({}));
 
     let entry = json!({ "who": "ann", "level": "read", "path": "secret/prod/" });
     api.post("allowAccess", &with(&entry, &json!({ "until": "30d", "purpose": "test" })));
@@ -40,7 +40,7 @@ fn team() {
     api.post("changePassword", &json!({ "current_password": PASSWORD, "password": "another-long-password" }));
     api.token = ROOT.to_owned();
 
-    api.set_up("sys/auth/ldap", &json!({ "type": "ldap" }));
+    let _closed = set_up_ldap(&api);
     api.call("movePersonToSso", &with(&ann, &json!({ "body": { "sso": "ann" } })));
     api.call("removePerson", &json!({ "name": "carl", "force": true }));
 
@@ -130,9 +130,7 @@ fn logins() {
         api.call(id, &arguments);
     }
 
-    let closed = Port::reserve();
-    api.set_up("sys/auth/ldap", &json!({ "type": "ldap" }));
-    api.set_up("auth/ldap/config", &json!({ "url": format!("ldaps://{}", closed.address()), "userdn": "dc=a" }));
+    let _closed = set_up_ldap(&api);
     let trial = api.call("testLogin", &json!({ "mount": "ldap", "user": "ann", "body": { "password": PASSWORD } }));
     assert!(trial["data"]["error"].is_string(), "{trial}");
     api.assert_all_called("logins");
@@ -162,6 +160,14 @@ fn set_up_ci_job(api: &Api) {
     let accessor = &methods["data"]["github-deploy/"]["accessor"];
     let alias = json!({ "name": "7", "mount_accessor": accessor, "canonical_id": entity["data"]["id"] });
     api.set_up("identity/entity-alias", &alias);
+}
+
+/// Enables an LDAP method whose directory does not answer, and returns its port.
+fn set_up_ldap(api: &Api) -> Port {
+    let closed = Port::reserve();
+    api.set_up("sys/auth/ldap", &json!({ "type": "ldap" }));
+    api.set_up("auth/ldap/config", &json!({ "url": format!("ldaps://{}", closed.address()), "userdn": "dc=a" }));
+    closed
 }
 
 fn public_key() -> String {
