@@ -326,8 +326,8 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     match outcome(&response) {
         Some(Login::NeedsCode(requirement)) => {
             second_factor::validate(&client, &requirement, &codes).map_err(|error| {
-                let is_blocked =
-                    matches!(&error, CliError::Refused(refusal) if refusal.is_any(&[Code::ACCESS_DENIED, Code::CALLER_REJECTED, Code::DENIED_WITH_REASON]));
+                let denials = [Code::ACCESS_DENIED, Code::CALLER_REJECTED, Code::DENIED_WITH_REASON];
+                let is_blocked = matches!(&error, CliError::Refused(refusal) if refusal.is_any(&denials));
                 if is_blocked { failure::explain(&client.plain(), attempt, error) } else { error }
             })
         }

@@ -1,7 +1,8 @@
 //! Request errors and their HTTP status codes.
 //!
 //! [`Refusal::parts`] maps every error to a status, a response body and an audit code. The Vault API uses Vault's
-//! texts; internal details never reach a caller. Released clients search these texts, so `tests/suites/api/errors.rs` pins them.
+//! texts; internal details never reach a caller. Released clients search these texts, so
+//! `tests/suites/api/errors.rs` pins them.
 
 mod codes;
 pub mod failure;
@@ -361,14 +362,11 @@ impl Refusal {
             }
             Self::OutcomeUnknown => Self::unavailable(outcome_unknown()).parts(),
             Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.message()]),
-            Self::AuditUnavailable => ErrorParts {
-                retry_after: Some(1),
-                ..errors(
-                    503,
-                    "AUDIT_UNAVAILABLE",
-                    vec!["the audit record could not be written, so nothing was done; free disk space for the audit directory".into()],
-                )
-            },
+            Self::AuditUnavailable => {
+                let text = "the audit record could not be written, so nothing was done; free disk space for the audit \
+                            directory";
+                ErrorParts { retry_after: Some(1), ..errors(503, "AUDIT_UNAVAILABLE", vec![text.into()]) }
+            }
             Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror("internal error")]),
             Self::Store(fault) => match &**fault {
                 Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_) => Self::Absent.parts(),
