@@ -6,7 +6,6 @@
 use askama::Template;
 use keyward_api::backup::BackupStatusQuery;
 use keyward_api::deadlines::DeadlinesQuery;
-use keyward_api::engines;
 use keyward_api::error::Code;
 use keyward_api::routes::audit::GET_AUDIT_SINKS;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
@@ -16,7 +15,7 @@ use keyward_api::routes::reports::LIST_DEADLINES;
 use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
 use keyward_model::OrderBy as _;
 
-use super::{BACKUPS, MEMBERS, SEALS, call_if, denied, read};
+use super::{BACKUPS, MEMBERS, SEALS, call_if, denied};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
