@@ -1,16 +1,17 @@
 //! The sections of the console, and which of them a person can use.
 
+use keyward_api::egress::RuleQuery;
 use keyward_api::envelope::ListQuery;
 use keyward_api::grants::GrantQuery;
 use keyward_api::routes::backups::GET_BACKUP_STATUS;
 use keyward_api::routes::cluster::{LIST_CLUSTER_MEMBERS, LIST_SEALS};
+use keyward_api::routes::execute::LIST_EGRESS_RULES;
 use keyward_api::routes::grants::LIST_GRANTS;
 use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REPORT_ACCESS, SEARCH_DIRECTORY};
 use keyward_api::routes::tenants::LIST_TENANTS;
 
 use keyward_api::routes::audit::{CHECK_AUDIT_CHAINS, SEARCH_AUDIT};
 
-use crate::call::Call;
 use crate::context::Context;
 use crate::pages::has_engine;
 
@@ -105,24 +106,23 @@ pub(crate) async fn entries(context: &Context, page: &str) -> Vec<Entry> {
 
 /// False if the page is of a feature that not every team uses, and would show this person nothing.
 async fn is_in_use(context: &Context, page: &str) -> bool {
-    let (call, list) = match page {
-        "egress" => (Call::get("sys/egress-rules"), "/data/lists/0"),
+    match page {
+        "egress" => {
+            let query = RuleQuery { limit: Some(1), ..RuleQuery::default() };
+            let listed = context.call(LIST_EGRESS_RULES.with(&query)).await;
+            listed.map_or_else(|it| !it.is_absent(), |page| !page.lists.is_empty() || page.next.is_some())
+        }
         "tenants" => {
             let listed = context.call(LIST_TENANTS.with(&ListQuery { after: None, limit: Some(1) })).await;
-            return !listed.is_err_and(|failure| failure.is_absent());
+            !listed.is_err_and(|failure| failure.is_absent())
         }
         "grants" => {
             let administers = context.permits([("update", GRANTS), ("sudo", GRANTS)]).await == [true; 2];
             let query = GrantQuery { limit: Some(1), all: administers.then_some(true), ..GrantQuery::default() };
             let listed = context.call(LIST_GRANTS.with(&query)).await;
-            return listed.map_or_else(|it| !it.is_absent(), |page| !page.grants.is_empty() || page.next.is_some());
+            listed.map_or_else(|it| !it.is_absent(), |page| !page.grants.is_empty() || page.next.is_some())
         }
-        _ => return true,
-    };
-
-    match context.send(call.query("limit", 1)).await {
-        Ok(body) => body.pointer(list).is_some() || body["next"].is_string() || body["data"]["next"].is_string(),
-        Err(failure) => !failure.is_absent(),
+        _ => true,
     }
 }
 
