@@ -42,7 +42,7 @@ impl Parser {
         let line = String::from_utf8_lossy(&self.line);
         let (field, value) = line.split_once(':').unwrap_or((&line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
-        match field.trim_start_matches('\u{feff}') {
+        match keyward_model::text::without_mark(field) {
             "id" => self.message.id = Some(value.to_owned()),
             "event" => value.clone_into(&mut self.message.name),
             "data" => self.message.data.extend([value, "\n"]),

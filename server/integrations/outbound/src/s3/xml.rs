@@ -1,5 +1,6 @@
 //! The XML of S3 responses. Stores differ in namespaces, order and extra elements, so only local names count.
 
+use keyward_model::text::without_mark;
 use xmlparser::{ElementEnd, Reference, Stream, Token, Tokenizer};
 
 /// Maximum nesting of elements. The responses of S3 have four levels.
@@ -16,7 +17,7 @@ impl Element {
     /// Returns the root element, or `None` if the document is malformed or incomplete.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         // A store sends spaces while it completes an upload, even before the declaration.
-        let text = std::str::from_utf8(bytes).ok()?.trim_start_matches('\u{feff}').trim_start();
+        let text = without_mark(std::str::from_utf8(bytes).ok()?).trim_start();
         let mut open: Vec<Self> = Vec::new();
         for token in Tokenizer::from(text) {
             match token.ok()? {
