@@ -3,8 +3,7 @@
 use crate::backup::{BackupStatus, BackupStatusQuery, KEY_HEADER, MEDIA_TYPE, RehearsalReport};
 use crate::destructions::{Erasure, ErasureQuery, LENGTH_HEADER};
 use crate::restore::{
-    BackupManifest, RestoreCheck, RestoreQuery, RestoreSecretsQuery, Restored, RestoredSecret, RestoredSecrets,
-    ResumeRequest, Resumed,
+    BackupManifest, RestoreCheck, RestoreQuery, RestoreSecretsQuery, Restored, RestoredSecrets, ResumeRequest, Resumed,
 };
 use crate::route::{Opaque, Parameter, ParameterType, Route, WithQuery};
 
@@ -19,7 +18,7 @@ const UPLOAD_HEADERS: &[Parameter] = &[
 
 routes! {
     tag = "backups", "Backups, restores, and the destroyed versions that backups may still hold.";
-    responses = [RestoreCheck, Restored, RestoredSecret];
+    responses = [RestoreCheck, Restored, crate::restore::RestoredSecret];
 
     /// Shows the schedule, the last backup, and whether a restore would work.
     pub const GET_BACKUP_STATUS: Route<BackupStatusQuery, BackupStatus> =

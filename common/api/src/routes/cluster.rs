@@ -1,15 +1,15 @@
 //! The routes of a cluster's members, formats and keys.
 
-use crate::cluster::{Duties, JoinToken, JoinTokenRequest, Member, MemberChange, Members, UpgradePlan, UpgradeRequest};
+use crate::cluster::{Duties, JoinToken, JoinTokenRequest, MemberChange, Members, UpgradePlan, UpgradeRequest};
 use crate::root_rotation::{RootRotation, RootRotationKey, RootRotationRequest};
 use crate::route::{Parameter, Route};
-use crate::seals::{ProbeWarnings, SealInfo, Seals};
+use crate::seals::Seals;
 
 const NODE: Parameter = Parameter::text("node", "The member's UUID, its Raft ID, or its name if that is unique.");
 
 routes! {
     tag = "cluster", "The members of the cluster, its data format and its keys. Changes below `sys/cluster/` need `sudo`.";
-    responses = [Member, ProbeWarnings, RootRotation, SealInfo, Seals];
+    responses = [crate::cluster::Member, crate::seals::ProbeWarnings, crate::seals::SealInfo, RootRotation, Seals];
 
     /// Lists the members with their health.
     pub const LIST_CLUSTER_MEMBERS: Route<(), Members> = Route::get("sys/cluster/members").returns("The members");
