@@ -52,6 +52,7 @@ macro_rules! operations {
         /// One operation.
         #[derive(Debug, Serialize)]
         #[serde(tag = "op")]
+        #[expect(clippy::large_enum_variant, reason = "a request has at most 200")]
         pub enum BulkOperation {
             $(#[serde(rename = $name)] $variant($message),)*
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keyward_api::routes::secrets::READ_SECRET;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
@@ -116,7 +117,7 @@ impl Route {
 
     fn native(worker: &Worker, registry: &Registry, request: &Request) -> Self {
         // A read in an emergency is a write, and no ACL policy decides it.
-        let is_emergency = request.path == "secrets/read" && request.break_glass_header().is_some();
+        let is_emergency = request.path == READ_SECRET.declaration.path && request.break_glass_header().is_some();
         let path = if is_emergency { "break-glass/read" } else { request.path.as_str() };
         let found = registry.native(path);
         let (endpoint, wrong_verb, captured) = match found {

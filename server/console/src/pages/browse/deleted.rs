@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::mounts::Mounts;
 use super::{as_folder, link_to, listing};
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::secret::place::SecretAddress;
 use crate::pages::secret::restore;
