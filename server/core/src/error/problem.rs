@@ -1,5 +1,6 @@
 //! The fixed list of typed problems, each with a code, status, title and retry flag.
 
+use keyward_api::error::Code;
 use keyward_kv::external::Fault;
 use keyward_model::UriError;
 

@@ -3,8 +3,7 @@
 //! An importer handles one type of item: it reads, writes and removes it. The [`ledger`] decides, in the same way for
 //! all types, whether that happens.
 
-use std::borrow::Cow;
-
+use crate::error::Message;
 use keyward_api::import::Hidden;
 use keyward_api::import::content::TOKEN_STORE;
 use keyward_model::{Id, SecretBytes};
@@ -154,7 +153,7 @@ pub fn unknown_format() -> Refusal {
 }
 
 /// The error for an item that depends on another change. A dry run, which changes nothing, does not count it.
-pub fn missing_dependency(reason: impl Into<Cow<'static, str>>) -> Refusal {
+pub fn missing_dependency(reason: impl Into<Message>) -> Refusal {
     Refusal::AbsentBecause(reason.into())
 }
 
@@ -193,6 +192,6 @@ pub fn mount_of(draft: &mut Draft<'_>, target: ImportTarget<'_>, uuid: &str) -> 
 }
 
 /// The error for an item whose path or name is already in use.
-pub fn conflict(reason: impl Into<Cow<'static, str>>) -> Refusal {
+pub fn conflict(reason: impl Into<Message>) -> Refusal {
     Refusal::Forbidden(reason.into())
 }

@@ -23,10 +23,10 @@ mod roles;
 mod urls;
 mod x509;
 
-use std::borrow::Cow;
 use std::cell::RefCell;
 
 use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Message;
 use keyward_core::error::Refusal;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
@@ -67,7 +67,7 @@ pub static ENGINE: Engine = Engine {
 };
 
 /// A caller's mistake that Vault reports with status 500.
-fn failure(text: impl Into<Cow<'static, str>>) -> Refusal {
+fn failure(text: impl Into<Message>) -> Refusal {
     Refusal::MalformedAs500(text.into())
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::request::error_response::vault_error;
 use keyward_core::rows::StateView;
 use keyward_core::rows::folder::get_body;
 use keyward_core::runtime::app::App;
@@ -118,7 +119,11 @@ pub(super) async fn read(context: &Context<'_>, reference: &str) -> Result<ApiRe
         Err(_) if is_older_route && form != Form::Json => {
             return Ok(ApiResponse::new(204, ResponseBody::Text(media_type, Vec::new())));
         }
-        Err(why) => return Ok(ApiResponse::bare(500, &json!({ "errors": [why] }))),
+        // Vault does not put this error into a list.
+        Err(why) => {
+            let form = ApiResponse::bare(500, &json!({ "errors": [&why] })).form;
+            return Ok(ApiResponse { form, ..vault_error(false, &Refusal::MalformedAs500(why.into())) });
+        }
     };
 
     let crl = current(context.worker, mount, authority, issuer, kind).await?;
