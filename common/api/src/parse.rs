@@ -171,7 +171,7 @@ mod tests {
             keys: Vec<String>,
             password: crate::Hidden,
             data: SecretData,
-            labels: std::collections::BTreeMap<String, String>,
+            labels: BTreeMap<String, String>,
         }
 
         let marked = "\u{feff}a\u{feff}";

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::factors::label;
-use crate::call::{Call, Failure};
+use crate::call::Failure;
 use crate::context::Context;
 use crate::pages::access::listing::items;
 use crate::pages::manage::people::password_login;
@@ -20,6 +20,7 @@ use crate::view::{Command, Link, Time};
 
 /// Fewer recovery codes than this get a warning.
 const FEW_RECOVERY_CODES: u64 = 3;
+const FACTORS_PATH: &str = GET_MFA_STATUS.declaration.path;
 
 #[derive(Template)]
 #[template(path = "login/account.html")]
