@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Engines {
     /// The secrets engines that can be mounted, by kind. A KV engine has no resources.
+    #[cfg_attr(test, schema(value_type = BTreeMap<String, crate::schemas::OptionalResources>))]
     pub secrets: BTreeMap<String, Option<Resources>>,
     /// The auth methods that can be mounted, by kind, with their logins.
     pub auth: BTreeMap<String, Vec<Login>>,

@@ -80,6 +80,11 @@ impl PartialSchema for HeaderField {
 
 impl ToSchema for HeaderField {}
 
+/// The derive cannot describe a map whose values can be null.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(crate) struct OptionalResources(Option<crate::engines::Resources>);
+
 /// Flattens the enums with one member, and opens the schemas that responses repeat.
 pub(crate) fn complete(mut schemas: BTreeMap<String, Value>) -> BTreeMap<String, Value> {
     for name in WITH_ONE_MEMBER {

@@ -2,7 +2,7 @@
 
 use crate::Null;
 use crate::egress::{RemovalQuery, RuleChange, RulePage, RuleQuery, RuleStatus, TestRequest, TestResult};
-use crate::execute::{Answer, Batch, BatchResult, CallQuery, CallResult, Execute};
+use crate::execute::{Batch, BatchResult, CallQuery, CallResult, Execute};
 use crate::relay::{Destinations, DestinationsRequest, MEDIA_TYPE};
 use crate::route::{Opaque, Parameter, ParameterType, Route, WithQuery};
 
@@ -12,7 +12,7 @@ const PATH: Parameter = Parameter::text("path", "A mount and a path in it. That 
 
 routes! {
     tag = "execute", "Calls with a secret that the caller does not see, and the egress rules that allow them.";
-    responses = [Answer, crate::relay::ResponseHead];
+    responses = [crate::execute::Answer, crate::relay::ResponseHead];
     schemas = [crate::relay::RequestHead];
 
     /// Makes a call with secrets.
