@@ -2,7 +2,7 @@
 
 use keyward_api::Hidden;
 use keyward_api::error::Code;
-use keyward_api::mfa::{self, Code, MethodChoice, NOT_ENROLLED, RecoveryCodes, Status, Verified};
+use keyward_api::mfa::{self, MethodChoice, NOT_ENROLLED, RecoveryCodes, Status, Verified};
 use keyward_api::route::Route;
 use keyward_api::routes::mfa::{GET_MFA_STATUS, REMOVE_MFA, REPLACE_RECOVERY_CODES, VERIFY_MFA};
 use keyward_core::error::{Problem, Refusal};
@@ -143,7 +143,7 @@ pub(super) fn needs_external() -> Refusal {
 }
 
 /// The normalised code of a request.
-pub(super) fn code(given: &Code) -> Result<Hidden, Refusal> {
+pub(super) fn code(given: &mfa::Code) -> Result<Hidden, Refusal> {
     Some(normalise(given.code.expose()))
         .filter(|code| !code.expose().is_empty())
         .ok_or(Refusal::malformed("missing code"))
@@ -196,7 +196,7 @@ pub(super) fn successor_response(context: &Context<'_>, successor: Successor) ->
 /// Adds the route's message to a response that may have an `auth`.
 pub(super) fn with_data<Out: serde::Serialize>(
     mut response: ApiResponse,
-    _: &Route<Code, Out>,
+    _: &Route<mfa::Code, Out>,
     data: &Out,
 ) -> Result<ApiResponse, Refusal> {
     if let ResponseBody::Envelope(envelope) = &mut response.form {
