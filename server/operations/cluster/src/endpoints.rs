@@ -388,7 +388,7 @@ fn list(worker: &Worker, health: &ClusterHealth) -> Result<Vec<api::Member>, Ref
             conditions: health.map(|health| names(&health.conditions)).into_iter().flatten().map(Into::into).collect(),
             disk_left_s: health.and_then(|health| health.disk_left_s),
             unmet_duties: health.map(|health| health.unmet_duties.clone()).unwrap_or_default(),
-            lacking_settings: settings.lacking(number).names().into_iter().map(Into::into).collect(),
+            lacking_settings: settings.lacking(number).names(),
             looser_settings: settings.looser(number),
             ..describe(worker, number, row, member, (leader, status.committed))
         }
