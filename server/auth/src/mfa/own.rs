@@ -1,7 +1,7 @@
 //! A person's own routes: status, step-up, recovery codes and removal. They need no policy, but a `deny` applies.
 
 use keyward_api::Hidden;
-use keyward_api::error::Code;
+use keyward_api::error::Code as ErrorCode;
 use keyward_api::mfa::{self, MethodChoice, NOT_ENROLLED, RecoveryCodes, Status, Verified};
 use keyward_api::route::Route;
 use keyward_api::routes::mfa::{GET_MFA_STATUS, REMOVE_MFA, REPLACE_RECOVERY_CODES, VERIFY_MFA};
@@ -219,7 +219,7 @@ pub(super) fn factors(
 }
 
 fn not_enrolled() -> Refusal {
-    Refusal::malformed_as(Code::MFA_NOT_ENROLLED, format!("{NOT_ENROLLED}: run `keyward mfa enrol`"))
+    Refusal::malformed_as(ErrorCode::MFA_NOT_ENROLLED, format!("{NOT_ENROLLED}: run `keyward mfa enrol`"))
 }
 
 /// Fills in the factors of `entity`, without their keys.
