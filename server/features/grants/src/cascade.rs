@@ -3,6 +3,7 @@
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::PAGE_MAX;
 use keyward_leases::{Lease, Mode, Selector};
 
 const NOT_OWN: &str = "the grants are revoked, but no lease is: another token has leases of a role that this one may not \
@@ -25,7 +26,7 @@ pub(crate) async fn end_leases(
     let mut after = None;
     let mut count = 0;
     loop {
-        let (leases, next) = keyward_leases::select(context.worker, after, super::PAGE_MAX, is_counted).await?;
+        let (leases, next) = keyward_leases::select(context.worker, after, PAGE_MAX, is_counted).await?;
         for lease in &leases {
             if !is_admin && !lease.is_own(context)? {
                 return Err(Refusal::explained(Problem::ACCESS_DENIED, NOT_OWN));
