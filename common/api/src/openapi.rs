@@ -38,7 +38,7 @@ impl Document {
 
     /// Adds a schema with those of its fields, and returns a reference to it.
     pub(crate) fn add_schema<T: ToSchema>(&mut self) -> Value {
-        self.add_derived(T::name().into_owned(), T::schema());
+        self.add_derived(&T::name(), T::schema());
         self.add_schemas_of_fields::<T>();
         reference(&T::name())
     }
@@ -53,14 +53,14 @@ impl Document {
         let mut schemas = Vec::new();
         T::schemas(&mut schemas);
         for (name, schema) in schemas {
-            self.add_derived(name, schema);
+            self.add_derived(&name, schema);
         }
     }
 
-    fn add_derived(&mut self, name: String, schema: RefOr<Schema>) {
+    fn add_derived(&mut self, name: &str, schema: RefOr<Schema>) {
         let RefOr::T(schema) = schema else { return };
         let schema = json!(schema);
-        if *self.derived.entry(name.clone()).or_insert_with(|| schema.clone()) != schema {
+        if *self.derived.entry(name.to_owned()).or_insert_with(|| schema.clone()) != schema {
             self.mistakes.push(format!("two types are named {name}; give one `schema(as = …)`"));
         }
     }
