@@ -34,3 +34,5 @@ jobs:
   all:
     needs: check
     uses: ./.github/workflows/stage.yml
+    with:
+      stage: full

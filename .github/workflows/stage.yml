@@ -3,7 +3,8 @@ on:
   workflow_call:
     inputs:
       stage:
-        description: An argument of .ci/run. Without one, it runs all stages but the nightly ones.
+        description: An argument of .ci/run.
+        required: true
         type: string
 permissions:
   contents: read
@@ -32,12 +33,12 @@ jobs:
           path: ${{ env.KEYWARD_CACHE }}/releases
           # Each stage builds only the releases that it needs, and the first to save a key fixes its content.
           key: releases-${{ inputs.stage }}-${{ runner.arch }}-${{ hashFiles('tests/older-releases.txt') }}
-      - run: .ci/run ${STAGE:+"$STAGE"}
+      - run: .ci/run "$STAGE"
       - uses: actions/upload-artifact@v6
         if: failure() || cancelled() # the time limit cancels a job
         with:
           # A second upload with the same name would fail, and the stages of a night are one run.
-          name: logs-${{ inputs.stage || 'all' }}
+          name: logs-${{ inputs.stage }}
           path: |
             ${{ env.KEYWARD_CACHE }}/logs
             ${{ env.KEYWARD_CACHE }}/fuzz/findings
