@@ -25,14 +25,6 @@ pub(crate) fn call_with_data<T: DeserializeOwned>(client: &Client, call: &Call<T
     Ok((reply.message, call.request.message_in(&reply.response.body).clone()))
 }
 
-/// Reads `path`. `None` for any 404, also one with a message.
-pub(crate) fn find(client: &Client, path: &str) -> Result<Option<Response>, Error> {
-    match client.get(path, &[]) {
-        Err(Error::Refused(refusal)) if refusal.status == 404 => Ok(None),
-        other => other,
-    }
-}
-
 /// Calls one of Keyward's own routes. `None` for any 404, also one with a message.
 pub(crate) fn find_reply<T: DeserializeOwned>(client: &Client, call: &Call<T>) -> Result<Option<Reply<T>>, Error> {
     match client.call_for_reply(call) {
