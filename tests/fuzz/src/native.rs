@@ -98,7 +98,7 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
 /// Fuzzes the report of a client library. It holds only whole secrets, and its name is safe in a page or a log.
 pub(crate) fn sdk_report(bytes: &[u8]) {
     if let Ok(object) = Object::parse(bytes, &Limits::DEFAULT)
-        && let Ok(report) = report::parse(object.as_ref())
+        && let Ok(report) = input::message(object.as_ref(), Null::Invalid).and_then(report::parse)
     {
         assert!(report.client.bytes().all(|byte| byte.is_ascii_graphic()));
         let mut uris = report.versions.iter().filter_map(|(text, _)| report::uri(text).ok());

@@ -1,5 +1,6 @@
 //! The principal of a pasted secret id, and principals that only the audit log still knows.
 
+use keyward_api::audit::SearchRequest;
 use keyward_auth::approle::issued;
 use keyward_core::audit::origins::of_all_epochs;
 use keyward_core::audit::token_name::TokenAuditId;
@@ -9,7 +10,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use serde_json::json;
 
 use super::{Principal, counted_name, deleted_accounts};
 use crate::changes;
@@ -63,7 +63,8 @@ pub(super) async fn ended(context: &Context<'_>, text: &str) -> Result<Option<Pr
     }
     let candidate = candidate.unwrap_or_else(|| of_accessor(names::accessor(text)));
 
-    let query = json!({ "origins": changes::texts(&of_all_epochs(&keys, &candidate.block.ids)), "limit": 1 });
+    let origins = Some(changes::texts(&of_all_epochs(&keys, &candidate.block.ids)));
+    let query = SearchRequest { origins, limit: Some(1), ..SearchRequest::default() };
     let is_recorded = match changes::exists(&Run::of(context)?, query, |_| true).await {
         Ok(is_recorded) => is_recorded,
         Err(refusal) => cause(&refusal).map(|_| Some(false))?,

@@ -220,7 +220,7 @@ impl Target {
         let uri = format!("{}://{}{any}", self.mount.scheme(), escaped(&self.path));
         let question = ExplainRequest {
             subject: Some(principal.into()),
-            action: Some(action.into()),
+            action: Some(action),
             uri: Some(uri),
             purpose: purpose.map(str::to_owned),
             ..ExplainRequest::default()
