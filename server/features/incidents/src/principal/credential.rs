@@ -1,6 +1,6 @@
 //! The principal of a pasted secret id, and principals that only the audit log still knows.
 
-use keyward_api::audit::SearchRequest;
+use keyward_api::audit::search::SearchRequest;
 use keyward_auth::approle::issued;
 use keyward_core::audit::origins::of_all_epochs;
 use keyward_core::audit::token_name::TokenAuditId;
