@@ -272,7 +272,7 @@ async fn add_programs(
         for place in credential.places.iter().filter(|it| seen.insert((it.path, it.key))) {
             let Some((mount, below)) = tables.mounts.resolve(place.path) else { continue };
             let route = if mount.has_uris() {
-                keyward_api::routes::secrets::LIST_READERS.at([&place.path], &()).request.path()
+                keyward_api::routes::secrets::LIST_READERS.at([place.path], &()).request.path()
             } else {
                 REPORT_READS.declaration.path.into()
             };
