@@ -207,7 +207,7 @@ fn by_name(
     let login = format!("auth/{mount}/login");
     let (path, probe) = if who == "username" {
         // A password may begin or end with a space.
-        let password = without_mark(key).trim_end_matches(['\r', '\n']);
+        let password = without_mark(&key).trim_end_matches(['\r', '\n']);
         if password.is_empty() {
             return Err(CliError::not_given(secret));
         }
