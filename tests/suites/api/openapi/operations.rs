@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use flate2::read::GzDecoder;
 use keyward_tests::server::Server;
 use keyward_tests::suite;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::client::Api;
 
@@ -18,11 +17,6 @@ fn durable(data: &Path) -> (Api, String) {
     api.server = Server::durable(data);
     api.token = api.server.initialise();
     (api, suite::read(data.join("seal/key")).trim().to_owned())
-}
-
-fn manifest(backup: &[u8]) -> Value {
-    let mut archive = tar::Archive::new(GzDecoder::new(backup));
-    serde_json::from_reader(archive.entries().unwrap().next().unwrap().unwrap()).unwrap()
 }
 
 #[test]
@@ -81,7 +75,7 @@ fn backups() {
         root.post("secret/data/db", &json!({ "data": { "v": value } })).expect(200);
     }
     let backup = root.get("sys/storage/raft/snapshot").expect(200).body;
-    let manifest = manifest(&backup);
+    let manifest = json!(keyward_backup::format::manifest(backup.as_slice()).unwrap());
     root.post("secret/destroy/db", &json!({ "versions": [2] })).expect(204);
 
     api.send("downloadDestructions", &json!({}), None).expect(200);
