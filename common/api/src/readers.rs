@@ -24,7 +24,7 @@ pub struct SecretReaders {
 
 /// The reads of one version by one subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SecretReader))]
 pub struct VersionReader {
     /// The version's number.
     pub version: u64,
