@@ -52,25 +52,28 @@ macro_rules! change {
             #[serde(skip_serializing_if = "Nullable::is_absent")]
             #[cfg_attr(test, schema(value_type = Option<String>))]
             pub expires: Nullable<String>,
-            /// Whether the server promotes its rotations. Default: true.
+            /// Promotes as soon as the canary allows it. Needs the right to promote. Default: true.
             pub auto_promote: Option<bool>,
-            /// The keys that change.
+            /// The keys to change. A secret with one key needs none.
             #[serde(skip_serializing_if = "Vec::is_empty")]
             pub keys: Vec<String>,
             /// The generator of the values.
             pub generator: Option<Generator>,
             /// The strategy of its rotations.
             pub strategy: Option<Strategy>,
-            /// Their canary.
+            /// Serves the new version under the alias `next` before it is promoted.
             #[cfg_attr(test, schema(value_type = Option<Canary>))]
             pub canary: Option<CanaryChange>,
-            /// Their hooks.
+            /// The names of hooks. By default those of the key's last rotation; `{}` calls none.
             pub hooks: Option<Hooks>,
-            /// Their overlap.
+            /// How long the old version stays readable after the promotion, at least; by default a day.
+            #[cfg_attr(test, schema(maximum = 4294967295_u32))]
             pub overlap_seconds: Option<u32>,
-            /// How long after their promotion a rollback is accepted.
+            /// How long after the promotion a rollback is accepted. If it is given, the overlap lasts at least as long.
+            #[cfg_attr(test, schema(maximum = 4294967295_u32))]
             pub rollback_seconds: Option<u32>,
             /// Destroys the old version this long after the completion. Needs the right to destroy.
+            #[cfg_attr(test, schema(maximum = 4294967295_u32))]
             pub destroy_after_seconds: Option<u32>,
         }
 
