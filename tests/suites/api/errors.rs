@@ -3,7 +3,6 @@
 //! These literals are compiled into programs that are in use. If a test fails, restore the server's text.
 //! A quotation mark in a literal is that of the JSON body: a client expects the start or the end of the message there.
 
-use http::HeaderMap;
 use keyward_api::error::{CAUSE_HEADER, CODE_HEADER, Code, Codes, Warning, approval_id};
 use keyward_api::{conditions, mfa};
 use keyward_core::error::{Detail, Problem, Refusal};
@@ -14,6 +13,7 @@ use keyward_providers::Fault;
 use keyward_tests::client::Response;
 use keyward_tests::server::Server;
 use keyward_tests::suite;
+use reqwest::header::HeaderMap;
 use serde_json::json;
 
 #[test]
