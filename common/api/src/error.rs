@@ -18,7 +18,7 @@ pub const PROBLEM_TYPE_PREFIX: &str = "urn:keyward:error:";
 /// With the value `true`, this header has one of Vault's paths refuse known harm, as Keyward's own routes do.
 pub const GUARD_HEADER: &str = "keyward-guard";
 
-/// The body of an error of the native API.
+/// An error of the native API (RFC 9457).
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Refused))]
@@ -27,11 +27,13 @@ pub struct Problem {
     #[serde(rename = "type")]
     pub kind: String,
     /// A summary that is constant for a code.
+    #[cfg_attr(test, schema(value_type = String))]
     pub title: Option<String>,
     /// The HTTP status.
     #[cfg_attr(test, schema(minimum = 100, maximum = 599))]
     pub status: u16,
     /// The stable code, such as `GRANT_EXHAUSTED`.
+    #[cfg_attr(test, schema(value_type = String))]
     pub code: Option<String>,
     /// The id in the audit record.
     pub request_id: String,
@@ -70,8 +72,10 @@ pub struct Problem {
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RefusedItem))]
 pub struct ItemError {
     /// Its position in the request, from 0.
+    #[cfg_attr(test, schema(value_type = u64))]
     pub index: Option<usize>,
     /// The stable code.
+    #[cfg_attr(test, schema(value_type = String))]
     pub code: Option<String>,
     /// The HTTP status.
     #[cfg_attr(test, schema(minimum = 100, maximum = 599))]

@@ -30,7 +30,7 @@ pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliErro
     let mount = mount_path(&arguments.mount)?;
     let client = session.client()?.plain();
     let password = if arguments.ask_password { Some(Hidden::new(input::hidden("password")?.as_str())) } else { None };
-    let call = TEST_LOGIN.at([&mount, &arguments.user], &LoginTestRequest { password });
+    let call = TEST_LOGIN.at([mount, &arguments.user], &LoginTestRequest { password });
     let Reply { message: test, response } = match client.call_for_reply(&call).map_err(CliError::from) {
         Err(CliError::Refused(refusal)) if refusal.status == 404 => {
             let hint = "`keyward auth list` shows the methods; for others, use `keyward authz explain`";
