@@ -281,10 +281,13 @@ fn person_enrols_steps_up_and_recovers_without_configuration() {
         clock.advance(301);
         let method = create_method(worker, "app").await;
         for token in [&token, &other] {
-            for path in
-                ["sys/mfa/enrol", "sys/mfa/remove", "sys/mfa/recovery-codes", "identity/mfa/method/totp/generate"]
-            {
-                refused(worker, token, path, json!({ "method_id": method }), NEEDS_STEP_UP).await;
+            for (path, body) in [
+                ("sys/mfa/enrol", json!({})),
+                ("sys/mfa/remove", json!({})),
+                ("sys/mfa/recovery-codes", json!({})),
+                ("identity/mfa/method/totp/generate", json!({ "method_id": method })),
+            ] {
+                refused(worker, token, path, body, NEEDS_STEP_UP).await;
             }
         }
         post(worker, &child, VERIFY, json!({ "code": code(worker, &url) })).await;
