@@ -116,6 +116,11 @@ fn subrequest(request: &mut EncodedRequest) -> Subrequest {
     Subrequest { body: request.body.take(), ..Subrequest::new(request.route.method.http(), target) }
 }
 
+/// The body of a subrequest, or a part of it. `json!` would panic on raw JSON that a `Value` cannot hold.
+fn to_value(message: &impl Serialize) -> Result<serde_json::Value, Refusal> {
+    serde_json::to_value(message).map_err(|_| Refusal::Problem(Problem::INVALID_FIELD))
+}
+
 impl<Out> Reply<Out> {
     /// The response to a subrequest, which must have the same message.
     fn unchanged(response: Subresponse) -> Self {

@@ -20,7 +20,7 @@ use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector};
 use serde_json::json;
 
-use super::{Caller, Handlers, Outcome, Reply, subrequest};
+use super::{Caller, Handlers, Outcome, Reply, subrequest, to_value};
 
 /// The routes of a development server or of any other.
 pub(super) fn handlers(is_development: bool) -> Handlers {
@@ -73,7 +73,7 @@ async fn write(caller: Caller, write: Write) -> Outcome<Written> {
         return Err(invalid("a write creates a new version: the URI must not name one").into());
     }
 
-    let value = json!(write.value);
+    let value = to_value(&write.value)?;
     let (method, data) = match uri.stored_key() {
         Some(key) => (Method::PATCH, json!({ key: value })),
         None if value.is_object() => (Method::POST, value),

@@ -7,14 +7,13 @@ use keyward_api::by_uri::{Bulk, Copied, CopyRequest};
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::router::{EarlyExit, Subrequest};
-use serde_json::json;
 
-use crate::api::rest::{Caller, Outcome, Reply};
+use crate::api::rest::{Caller, Outcome, Reply, to_value};
 
 /// The operations are passed on unread, so that the caller gets the errors of `/v1/bulk`.
 pub(super) async fn bulk(caller: Caller, bulk: Bulk) -> Outcome<BulkResponse> {
     let Bulk { operations, continue_on_error, atomic, force, purpose } = bulk;
-    let body = json!(BulkRequest { operations, continue_on_error, atomic, force, purpose });
+    let body = to_value(&BulkRequest { operations, continue_on_error, atomic, force, purpose })?;
     let request = Subrequest::new(RUN_BULK.declaration.method.http(), RUN_BULK.declaration.path).with_body(body);
     caller.send(request).await.map(Reply::unchanged)
 }

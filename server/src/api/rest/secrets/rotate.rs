@@ -12,10 +12,18 @@ use keyward_core::request::input::invalid;
 use crate::api::rest::{Caller, Outcome, Reply};
 
 pub(super) async fn rotate(caller: Caller, rotate: Rotate) -> Outcome<Rotated> {
-    let value = keyward_api::parse_text(rotate.value.expose().get(), Null::OnlyInOption);
+    const MESSAGE: &str = "`value` must be a string or an object";
+
+    // Null must not turn into a generated value, and a fraction would pass for an object.
+    let json = rotate.value.expose().get();
+    if !json.starts_with(['"', '{']) {
+        return Err(invalid(MESSAGE).into());
+    }
+
+    let value = keyward_api::parse_text(json, Null::OnlyInOption).map_err(|_| invalid(MESSAGE))?;
     let call = START_ROTATION.with(&StartRequest {
         uri: Some(rotate.uri.clone()),
-        value: value.map_err(|_| invalid("`value` must be a string or an object"))?,
+        value: Some(value),
         purpose: rotate.purpose,
         strategy: Some(Strategy::GenerateOnly),
         auto_promote: Some(true),
