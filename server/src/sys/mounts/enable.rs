@@ -246,8 +246,11 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
 /// Reads the parameter `store`, which Keyward adds to Vault's route.
 fn read_store(context: &Context<'_>) -> Result<StoreChange, Refusal> {
     let text = context.params.map("store")?.filter(|text| text != "null");
-    keyward_api::parse_text(text.as_deref().unwrap_or("{}"), CHANGE_STORE.declaration.null).map_err(|error| {
-        let known = error.known_fields().map(|names| format!("; it has `{}`", names.join("`, `")));
-        Refusal::malformed(format!("in `store`: {error}{}", known.unwrap_or_default()))
+    let text = text.as_deref().unwrap_or("{}");
+    keyward_api::parse_text(text, CHANGE_STORE.declaration.null).map_err(|error| {
+        let Some(known) = error.known_fields() else { return Refusal::malformed(format!("in `store`: {error}")) };
+        let mut names = Raw::trusted(text).members().map(|(name, _)| name.into_owned());
+        let name = names.find(|name| !known.contains(&name.as_str())).unwrap_or_default();
+        Refusal::malformed(format!("`store` has no member `{name}`; it has `{}`", known.join("`, `")))
     })
 }

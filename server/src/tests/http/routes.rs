@@ -93,6 +93,7 @@ fn full_secret_lifecycle_by_uri() {
 fn invalid_request_returns_a_problem_and_is_audited() {
     on_a_node(async |worker, _| {
         let write = |uri: &str| json!({ "uri": uri, "value": {} });
+        let no_value = json!({ "$serde_json::private::Number": "x" });
         for (token, method, target, body, status, code) in [
             ("root", "GET", "/nothing", json!(null), 404, "SECRET_NOT_FOUND"),
             ("root", "PATCH", "/value", json!(null), 405, "METHOD_NOT_ALLOWED"),
@@ -102,6 +103,10 @@ fn invalid_request_returns_a_problem_and_is_audited() {
             ("root", "DELETE", "?uri=keyward%2Bkv2://secret/a&destroy=yes", json!(null), 400, "INVALID_FIELD"),
             ("root", "POST", "", json!({ "uri": URI, "value": {}, "x": 1 }), 400, "UNKNOWN_FIELD"),
             ("root", "POST", "", json!({ "uri": URI, "value": 7 }), 400, "INVALID_FIELD"),
+            ("root", "POST", "", json!({ "uri": URI, "value": no_value }), 400, "INVALID_FIELD"),
+            ("root", "POST", "/bulk", json!({ "operations": [no_value] }), 400, "INVALID_FIELD"),
+            ("root", "POST", "/rotate", json!({ "uri": URI, "value": null }), 400, "INVALID_FIELD"),
+            ("root", "POST", "/rotate", json!({ "uri": URI, "value": 1.5 }), 400, "INVALID_FIELD"),
             ("root", "POST", "", write("secret/a"), 400, "MALFORMED_URI"),
             ("root", "POST", "", write("openbao+kv2://secret/a"), 403, "TENANT_MOUNT_MISMATCH"),
             ("root", "POST", "", write("keyward+kv2://nowhere/a"), 403, "TENANT_MOUNT_MISMATCH"),
