@@ -14,7 +14,10 @@ impl Refusal {
             Self::Unauthenticated => (Code::ACCESS_DENIED, Some(Code::CALLER_REJECTED)),
             Self::Forbidden(text) if text == PERMISSION_DENIED => (Code::ACCESS_DENIED, Some(Code::CALLER_REJECTED)),
             Self::Forbidden(text) if text.code().is_none() => (Code::ACCESS_DENIED, Some(Code::DENIED_WITH_REASON)),
-            Self::Described(Problem::ACCESS_DENIED, _) => (Code::ACCESS_DENIED, Some(Code::DENIED_WITH_REASON)),
+            // Without a cause, clients would suggest a line in an ACL policy for this path, which does not help.
+            Self::Described(Problem::ACCESS_DENIED, _) | Self::Explained(Problem::ACCESS_DENIED, _) => {
+                (Code::ACCESS_DENIED, Some(Code::DENIED_WITH_REASON))
+            }
             // Clients wait after `RATE_LIMITED`, which does not help against a limit on open requests.
             Self::Described(Problem::RATE_LIMITED, _) | Self::Explained(Problem::RATE_LIMITED, _) => {
                 (Code::LIMIT_REACHED, None)
@@ -84,6 +87,13 @@ mod tests {
         ] {
             assert_eq!((one.parts().body, one.vault_codes(false)), (other.parts().body, other.vault_codes(false)));
         }
+    }
+
+    #[test]
+    fn a_denial_with_its_own_text_is_told_from_one_by_a_policy() {
+        let refusal = Refusal::explained(Problem::ACCESS_DENIED, "this also needs the right to delete");
+        assert_eq!(refusal.vault_codes(true), ("ACCESS_DENIED", Some(Code::DENIED_WITH_REASON)));
+        assert_eq!(Refusal::Denied.vault_codes(true), ("ACCESS_DENIED", None));
     }
 
     #[test]
