@@ -1,5 +1,6 @@
 //! The routes of the inbox, of the settings of approvals, and of requests for a grant.
 
+use crate::Null;
 use crate::approvals::{Answer, Config, ConfigChange, InboxQuery, Request, RequestPage};
 use crate::grant_requests::AccessRequest;
 use crate::grants::IssuedGrant;
@@ -42,7 +43,7 @@ routes! {
         Route::post("sys/approvals/config").returns("The settings");
 
     /// Asks for a grant that rests on the rights of the person who approves it.
-    pub const REQUEST_GRANT: Route<AccessRequest, Request> = Route::post("sys/access-requests").returns("The request");
+    pub const REQUEST_GRANT: Route<AccessRequest, Request> = Route::post("sys/access-requests").with_null(Null::Invalid).returns("The request");
 
     /// Issues the grant of an approved request: once, and only to the token and the key that made the request.
     pub const COLLECT_GRANT: Route<(), IssuedGrant, 1> =
