@@ -178,12 +178,18 @@ pub struct StoreInfo {
     pub writable: Option<bool>,
     /// The KV mount in the remote store.
     pub mount: Option<String>,
-    /// The namespace in the remote store.
-    pub namespace: Option<String>,
-    /// The CA certificates of the remote store, as PEM.
-    pub ca_cert: Option<String>,
-    /// The version of that KV engine.
-    pub version: Option<u64>,
+    /// The namespace in the remote store; null if it has none.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub namespace: Nullable<String>,
+    /// The CA certificates of the remote store, as PEM; null if it has none of its own.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub ca_cert: Nullable<String>,
+    /// The version of that KV engine; null for a database engine.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<u64>))]
+    pub version: Nullable<u64>,
     /// How the server logs in.
     pub auth: Option<StoreAuth>,
     /// Whether the store is reachable.
@@ -212,10 +218,14 @@ pub struct StoreState {
     pub ready: bool,
     /// The error, if it does not.
     pub error: Option<String>,
-    /// When the error began, in RFC 3339.
-    pub since: Option<String>,
-    /// When the server's token for the store expires, in RFC 3339.
-    pub session_ends: Option<String>,
+    /// When the error of a remote store began, in RFC 3339; null if that is unknown.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub since: Nullable<String>,
+    /// When the server's token for the store expires, in RFC 3339; null if it has no known end.
+    #[serde(default, skip_serializing_if = "Nullable::is_absent")]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
+    pub session_ends: Nullable<String>,
 }
 
 impl StoreState {

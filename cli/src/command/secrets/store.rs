@@ -123,10 +123,10 @@ pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliErr
         ("path", store.path),
         ("writable", store.writable.map(|writable| writable.to_string())),
         ("mount", store.mount),
-        ("namespace", store.namespace),
-        ("KV version", store.version.map(|version| version.to_string())),
+        ("namespace", store.namespace.get().cloned()),
+        ("KV version", store.version.get().map(u64::to_string)),
         ("log-in", store.auth.as_ref().map(describe_login)),
-        ("session ends", store.state.session_ends.clone()),
+        ("session ends", store.state.session_ends.get().cloned()),
         ("state", Some(describe_state(&store.state))),
     ];
     session.output.key_values(data, rows.into_iter().filter_map(|(name, value)| Some((name, printable(&value?)))))
@@ -145,6 +145,6 @@ fn describe_state(state: &StoreState) -> String {
     if state.ready {
         return "answers".to_owned();
     }
-    let since = state.since.as_ref().map(|since| format!(" (since {since})")).unwrap_or_default();
+    let since = state.since.get().map(|since| format!(" (since {since})")).unwrap_or_default();
     format!("{}{since}", text_cell(state.error.as_deref()))
 }

@@ -301,6 +301,7 @@ async fn validate_settings(
 
     let location = |settings: &Settings| {
         let StoreInfo { address, namespace, mount, ca_cert, .. } = settings.describe();
+        let [namespace, ca_cert] = [namespace, ca_cert].map(|text| text.get().cloned());
         let parts = [("address", address), ("namespace", namespace), ("mount", mount), ("ca_cert", ca_cert)];
         parts.map(|(name, value)| format!("{name}: {}\n", json!(value))).concat()
     };
@@ -373,7 +374,7 @@ async fn state(worker: &Worker, mount: &Mount, settings: &Settings) -> Result<St
     let since = remote.failure.lock().as_ref().map(|(since, _)| since.rfc3339());
     let session_ends = remote.vault.session_ends().map(Timestamp::rfc3339);
     Ok(match found {
-        Ok(_) => StoreState { ready: true, session_ends, ..StoreState::default() },
-        Err(fault) => StoreState { since, ..StoreState::failing(fault.to_string()) },
+        Ok(_) => StoreState { ready: true, session_ends: session_ends.into(), ..StoreState::default() },
+        Err(fault) => StoreState { since: since.into(), ..StoreState::failing(fault.to_string()) },
     })
 }

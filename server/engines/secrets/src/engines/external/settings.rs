@@ -157,9 +157,9 @@ impl Settings {
         StoreInfo {
             address: Some(self.address.clone()),
             mount: Some(self.mount.clone()),
-            namespace: self.namespace.clone(),
-            ca_cert: self.ca_cert.clone(),
-            version: (self.version > 0).then_some(self.version.into()),
+            namespace: self.namespace.clone().into(),
+            ca_cert: self.ca_cert.clone().into(),
+            version: (self.version > 0).then_some(u64::from(self.version)).into(),
             auth: Some(auth),
             ..StoreInfo::default()
         }
