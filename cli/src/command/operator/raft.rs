@@ -97,12 +97,16 @@ mod tests {
 
     #[test]
     fn members_as_peers() {
-        let data = json!({"members": [
-            {"id": "a", "raft_id": "1", "name": "one", "role": "voter", "leader": true, "node_address": "h:1"},
-            {"id": null, "raft_id": "2", "name": null, "role": "learner", "leader": false, "node_address": "h:2"},
-        ]});
+        let member = |number: u8, role: &str| Member {
+            raft_id: Some(number.to_string()),
+            role: Some(role.to_owned()),
+            node_address: Some(format!("h:{number}")),
+            ..Member::default()
+        };
+        let leader = Member { id: Some("a".into()), name: Some("one".into()), leader: true, ..member(1, "voter") };
+        let data = Members { members: vec![leader, member(2, "learner")], ..Members::default() };
         assert_eq!(
-            Value::Array(peers(&keyward_api::parse(&data).unwrap())),
+            Value::Array(peers(&data)),
             json!([
                 {"node_id": "one", "address": "h:1", "leader": true, "voter": true},
                 {"node_id": "2", "address": "h:2", "leader": false, "voter": false},

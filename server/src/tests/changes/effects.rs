@@ -73,9 +73,11 @@ async fn mount_database(team: &Team<'_>, address: &str) {
 fn every_endpoint_that_declares_an_approval_asks_for_one() {
     with_team(async |team, address| {
         let files = |path: &str| json!({ "type": "file", "store": { "path": path } });
+        let rules = json!({ "rules": [{ "host": "a.example.com", "port": 443, "placements": ["body"] }] });
         mount_database(team, address).await;
         for (path, body) in [
             ("secret/data/db", json!({ "data": { "k": "v" } })),
+            ("sys/egress/secret/team/", rules.clone()),
             ("sys/mounts/old", json!({ "type": "kv" })),
             ("sys/mounts/files", files("a")),
             ("sys/auth/staff", json!({ "type": "userpass" })),
@@ -140,11 +142,8 @@ fn every_endpoint_that_declares_an_approval_asks_for_one() {
             ("DELETE", "sys/namespaces/shop", NONE),
             ("PUT", OPS, &policy("a")),
             ("PUT", "sys/policy/ops", &policy("a")),
-            (
-                "PUT",
-                "sys/egress/secret/db",
-                &json!({ "rules": [{ "host": "a.example.com", "port": 443, "placements": ["body"] }] }),
-            ),
+            ("PUT", "sys/egress/secret/db", &rules),
+            ("DELETE", "sys/egress/secret/team/", NONE),
             ("POST", "sys/approvals/config", &json!({ "approvals": 0 })),
             ("POST", HOOK, &hook(address, "secret/*")),
             ("POST", "sys/hooks/deploy/rotate-key", NONE),
