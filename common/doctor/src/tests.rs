@@ -2,6 +2,7 @@
 
 use keyward_api::backup::{self, BackupStatus};
 use keyward_api::cluster::{Member, Members};
+use keyward_api::deadlines::DueCredentials;
 use keyward_api::error::Codes;
 use serde_json::{Value, json};
 
@@ -35,6 +36,12 @@ fn decode_backups(part: &Value) -> Option<BackupStatus> {
     complete(&mut body["last_backup"], &backup::LastBackup::default());
     complete(&mut body["failure"], &backup::Failure::default());
     complete(&mut body["last_rehearsal"], &backup::Rehearsal::default());
+    decode(&body)
+}
+
+fn decode_credentials(part: &Value) -> Option<DueCredentials> {
+    let mut body = part.clone();
+    complete(&mut body, &DueCredentials::default());
     decode(&body)
 }
 
@@ -107,7 +114,7 @@ fn a_credential_is_ok_only_if_its_end_is_known_and_far() {
         (due(100), Status::Fail),
         (json!({"due": [{"subject": "it", "at_s": 1, "fix": "", "is_untried": true}], "now_s": 100}), Status::Warn),
     ] {
-        let survey = Survey { credentials: decode(&credentials), ..Survey::default() };
+        let survey = Survey { credentials: decode_credentials(&credentials), ..Survey::default() };
         assert_eq!(verdict(&survey, Check::Credentials), status, "{credentials}");
     }
 }
@@ -115,7 +122,7 @@ fn a_credential_is_ok_only_if_its_end_is_known_and_far() {
 #[test]
 fn a_stopped_schedule_is_a_warning() {
     let credentials = json!({"due": [], "stopped_schedules": [{"what": "kv/a: it has stopped", "command": "set"}]});
-    let survey = Survey { credentials: decode(&credentials), ..Survey::default() };
+    let survey = Survey { credentials: decode_credentials(&credentials), ..Survey::default() };
     assert_eq!(verdict(&survey, Check::Rotations), Status::Warn);
 }
 
