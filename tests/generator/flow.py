@@ -49,7 +49,7 @@ def flow():
     edit = models.BulkEdit(op=models.BulkEditOp.EDIT, uri=URI, variables=variables)
     (result,) = run_bulk.sync(client=ann, body=models.BulkRequest(operations=[edit])).results
     assert (result.status, result.version) == ("done", 1), result
-    assert read_secret.sync(client=ann, body=models.ReadRequest(uri=f"{URI}#API_KEY")).value == "s3cr3t"
+    assert read_secret.sync(client=ann, body=models.ReadRequest(uri=f"{URI}#API_KEY")).data["API_KEY"] == "s3cr3t"
 
 
 if __name__ == "__main__":
