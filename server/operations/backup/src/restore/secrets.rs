@@ -25,9 +25,9 @@ use crate::format::{BackupError, Manifest, Unpacked};
 
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    super::require_upload(context)?;
     let RestoreSecretsQuery { path, dry_run, tenant, changes, until, apply_destructions } =
         context.query_of_upload(&RESTORE_SECRETS)?;
-    super::require_upload(context)?;
 
     let tenant = TargetTenant::of(context, tenant.as_deref())?;
     let worker: &Worker = match &tenant {
