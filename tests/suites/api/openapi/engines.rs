@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use keyward_tests::server::Server;
+use keyward_tests::server::{ROOT, Server};
 use keyward_tests::suite;
 use serde_json::json;
 
@@ -12,11 +12,10 @@ use super::client::{Api, with};
 #[test]
 fn engines() {
     let files = tempfile::tempdir().unwrap();
-    fs::write(files.path().join("secrets.yaml"), "prod/app:\n  password: one\n").unwrap();
-    let config = files.path().join("keyward.toml");
-    fs::write(&config, format!("[enforcement]\nyaml_vault_path = \"{}\"\n", files.path().display())).unwrap();
-    let config = config.to_string_lossy();
-    let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0", "--config", &config];
+    let file = files.path().join("secrets.yaml");
+    fs::write(&file, "prod/app:\n  password: one\n").unwrap();
+    let secrets = format!("--dev-secrets={}", file.display());
+    let arguments = ["--dev", "--dev-root-token-id", ROOT, "--dev-listen-address", "127.0.0.1:0", &secrets];
     let mut api = Api::on(Server::start(&arguments));
 
     assert!(api.call("getEngines", &json!({}))["data"]["secrets"]["transit"].is_object());

@@ -42,7 +42,7 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let name = request.break_glass_header();
     let name = name.ok_or_else(|| invalid("the header `Keyward-Break-Glass` must name the emergency access"))?;
 
-    let parsed = route::read(request, params)?;
+    let parsed = route::read_of_value(request, params)?;
     match &parsed.1 {
         Target::Uri(uri) => require_kv(uri)?,
         Target::Id(_) => return Err(invalid("an emergency access names its secret by `uri`, not by `secretId`")),

@@ -90,8 +90,7 @@ pub(super) enum Target {
 pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Target), Refusal> {
     let sent = Sent { request, params };
     if sent.is(&routes::READ_SECRET) {
-        sent.refuse_query()?;
-        return read_by_body(Members::of(params.body(), &READ_FIELDS)?);
+        return read_of_value(request, params);
     }
 
     let below = request.path.split_once('/').map(|(_, below)| below);
@@ -115,6 +114,15 @@ pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Ta
     } else {
         Err(Refusal::UnsupportedOperation)
     }
+}
+
+/// Parses the read of a value that its body names, which an emergency access makes at a path of its own.
+///
+/// # Errors
+/// The request is malformed.
+pub(super) fn read_of_value(request: &Request, params: &Params<'_>) -> Result<(Action, Target), Refusal> {
+    Sent { request, params }.refuse_query()?;
+    read_by_body(Members::of(params.body(), &READ_FIELDS)?)
 }
 
 /// Error message for an invalid `ownerTeam`.
