@@ -16,7 +16,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::sys::openapi::DOCUMENT;
+/// The OpenAPI document. A test of `keyward-api` writes it.
+pub(crate) static DOCUMENT: &str = include_str!("../../../docs/reference/openapi.json");
 
 /// The router, as registered with the server.
 pub static ROUTER: Router = Router {

@@ -15,9 +15,6 @@ use keyward_wire::fields::{Field, Support, Type};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-/// The document of Keyward's own routes, which a test of `keyward-api` writes.
-pub(crate) static DOCUMENT: &str = include_str!("../../../docs/reference/openapi.json");
-
 /// A parameter, as help shows it.
 #[derive(Clone)]
 pub struct Parameter {

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use keyward_api::route::Declaration;
 use serde_json::{Value, json};
 
-use super::{DOCUMENT, Parameter};
+use super::Parameter;
+use crate::api::rest::DOCUMENT;
 
 static BY_ROUTE: LazyLock<HashMap<(&str, &str), Vec<Parameter>>> = LazyLock::new(|| {
     let document: Value = serde_json::from_str(DOCUMENT).unwrap_or_default();

@@ -299,10 +299,11 @@ fn database_passwords_are_not_redirected_or_destroyed_alone() {
 #[test]
 fn a_second_route_needs_sudo_like_the_first() {
     on_a_node(async |worker, _| {
-        for (usual, second) in
-            [("sys/tenants/shop", "sys/namespaces/shop"), ("sys/auth/staff", "sys/mounts/auth/staff")]
-        {
-            as_root(worker, "POST", usual, json!({ "type": "userpass" })).await;
+        for (usual, second, body) in [
+            ("sys/tenants/shop", "sys/namespaces/shop", json!({})),
+            ("sys/auth/staff", "sys/mounts/auth/staff", json!({ "type": "userpass" })),
+        ] {
+            as_root(worker, "POST", usual, body).await;
             let created = as_root(worker, "POST", "auth/token/create", json!({ "policies": ["own"] })).await;
             let token = created["auth"]["client_token"].as_str().unwrap();
             let (plain, sudo) = (r#""delete""#, r#""delete", "sudo""#);

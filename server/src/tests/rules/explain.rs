@@ -177,11 +177,11 @@ fn denial_details_depend_on_caller_permissions() {
         assert_eq!(explain(worker, "ci", json!({ "subject": "policy:blind", "uri": DB })).await.0, 403);
         assert_eq!(explain(worker, "", json!({ "uri": DB })).await.0, 401);
 
-        // Other denials carry advice, but no decision headers.
+        // Other denials carry a code and advice, but no decision headers.
         let asked = request(worker, "ci", "GET", "sys/policies/acl/ci", "");
         let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
         let names: Vec<_> = response.headers.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!(names, ["keyward-advice"]);
+        assert_eq!(names, ["keyward-code", "keyward-advice"]);
     });
 }
 

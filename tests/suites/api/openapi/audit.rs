@@ -47,7 +47,7 @@ fn reports() {
     let unowned = api.call("reportUnowned", &json!({ "prefix": "secret/prod/", "limit": 10 }));
     assert_eq!(unowned["data"]["rows"][0]["secret"], "secret/prod/db");
 
-    api.call("reportExposure", &json!({ "principal": "root" }));
+    api.call("reportExposure", &json!({ "principal": "token" }));
     api.refused("reportExposure", &json!({}));
     api.call("reportDenied", &json!({ "shadow": false }));
     api.call("reportCertificates", &json!({ "due": true }));
