@@ -2,7 +2,7 @@
 
     python3 write.py KEYWARD OUT
 
-KEYWARD is the binary whose data format is recorded, 18 or later.
+KEYWARD is the binary whose data format is recorded, 19 or later.
 OUT gets `data.tar.gz`, `backups/`, `saved.key` and `answers.json`:
 tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
@@ -26,6 +26,7 @@ import format15
 import format16
 import format17
 import format18
+import format19
 from servers import COUNTERPARTS, FOREVER, Server, keyward, postgres, wait_for
 
 CONFIG = f"""
@@ -74,6 +75,7 @@ def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
         format16.fill(sample, work)
         format17.fill(sample)
         format18.fill(sample)
+        format19.fill(sample)
         # An incident counts the reads once more five seconds after its block.
         time.sleep(10)
         fill_audit(server, root, work / "data/audit")

@@ -7,7 +7,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const DATE: &str = "2027-01-08T00:00:00Z";
 
 /// The newest data format this build supports; see `core::formats`.
-pub const FORMAT: u32 = 18;
+pub const FORMAT: u32 = 19;
 
 /// API version reported to Vault and OpenBao clients, which gate features on it.
 pub const API_VERSION: &str = "2.6.2";
