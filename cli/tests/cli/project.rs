@@ -102,8 +102,11 @@ fn a_program_in_a_subfolder_gets_the_variables_of_the_file() {
     let expected = json!({"A": "x\ny", "a": "hunter#2", "app.log-level": "", "NODE_OPTIONS": "--x", "later": "1.10"});
     assert_eq!(json!(found), expected);
 
-    home.out("kv patch -force secret/shop LD_PRELOAD=x");
-    assert!(home.run("run -- true").expect(1).err.contains("decides what code runs"));
+    let note = home.run("kv patch secret/shop LD_PRELOAD=x LD_SDK_KEY=y").expect(0).err;
+    assert!(note.contains("leaves out LD_PRELOAD") && !note.contains("leaves out LD_SDK_KEY"), "{note}");
+    let run = home.run("run -- /usr/bin/env").expect(0);
+    assert!(run.out.contains("LD_SDK_KEY=y") && !run.out.contains("LD_PRELOAD"), "{}", run.out);
+    assert!(run.err.contains("`LD_PRELOAD=secret/shop#LD_PRELOAD` passes it"), "{}", run.err);
     assert!(home.run("setup secret/shop").expect(1).err.contains("-overwrite"));
     for (text, cause) in [("A=1\nhunter2\n", "line 2"), ("a: 1\nb: *hunter2", "line 2"), ("hunter2==", "one value")] {
         home.write("bad", text);

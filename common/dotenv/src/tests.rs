@@ -1,9 +1,19 @@
 use proptest::prelude::*;
 
-use crate::{WriteError, assignment, parse};
+use crate::{WriteError, assignment, is_reserved, parse};
 
 fn pairs(text: &str) -> Vec<String> {
     parse(text).unwrap().variables.iter().map(|variable| format!("{}={}", variable.name, *variable.value)).collect()
+}
+
+#[test]
+fn only_the_loaders_own_names_are_reserved() {
+    for name in ["LD_PRELOAD", "LD_AUDIT", "LD_LIBRARY_PATH", "LD_DEBUG_OUTPUT", "DYLD_ANYTHING", "NODE_OPTIONS"] {
+        assert!(is_reserved(name), "{name}");
+    }
+    for name in ["LD_SDK_KEY", "LD_CLIENT_ID", "APP_LD_PRELOAD", "NODE_ENV"] {
+        assert!(!is_reserved(name), "{name}");
+    }
 }
 
 #[test]

@@ -156,14 +156,14 @@ fn signals_are_passed_on_and_names_can_keep_their_case() {
 #[test]
 fn the_program_does_not_start_without_all_its_secrets() {
     let server = Server::dev();
-    put(&server, "db", &json!({"password": "hunter2", "ld_preload": "hunter2", "zero": "hunter2\0"}));
+    put(&server, "db", &json!({"password": "hunter2", "zero": "hunter2\0"}));
     for (mappings, code, message) in [
         ("", 1, "no secret is named"),
         ("\nPASSWORD=hunter2", 1, "`keyward.env`, line 2: expected"),
         ("A=secret/db#password\nB=secret/none#k", 2, "no value found at `secret/data/none`"),
         ("A=secret/db#pasword", 2, "has no key `pasword` for A"),
         ("A=secret/db#zero", 1, "map it with `file:`"),
-        ("*=secret/db", 1, "would set `LD_PRELOAD`"),
+        ("*=secret/db", 1, "the value of ZERO has a zero byte"),
     ] {
         let mut run = Run::start(&server, ROOT, mappings, &[], "echo started");
         let (exit_code, output) = (run.wait_exit(), run.output());

@@ -40,7 +40,7 @@ impl Composition {
         for (name, text) in &self.values {
             values.set(name.clone(), &Value::from(text.as_str()), false)?;
         }
-        values.warnings.clear();
+        values.warnings = values.omissions();
         for (name, text) in &values.variables {
             values.warnings.extend(self.check_references(name, text, &values.variables)?);
         }

@@ -27,6 +27,8 @@ pub(super) struct Values {
     pub(super) keys: BTreeMap<String, String>,
     /// To be shown once, before the program starts.
     pub(super) warnings: Vec<String>,
+    /// The reserved names that `*` has left out, each with the secret and the key that it would have come from.
+    left_out: BTreeMap<String, (String, String)>,
     /// The names that hold the `ttl` of a static role, which differs in every read.
     countdowns: BTreeSet<String>,
 }
@@ -37,6 +39,11 @@ impl Values {
         let data = data.expose();
         let countdown = until_rotation(data).and(data.get("ttl"));
         for (name, (key, value)) in select(mapping, data)? {
+            if mapping.key.is_none() && is_reserved(&name) {
+                self.left_out.insert(name, (mapping.secret.clone(), key));
+                continue;
+            }
+
             self.keys.insert(name.clone(), key);
             if countdown.is_some_and(|ttl| std::ptr::eq(ttl, value)) {
                 self.countdowns.insert(name.clone());
@@ -47,6 +54,17 @@ impl Values {
         }
 
         Ok(())
+    }
+
+    /// A warning for each name that `*` has left out, unless a line sets it.
+    pub(super) fn omissions(&self) -> Vec<String> {
+        let is_set = |name: &String| self.variables.contains_key(name) || self.files.contains_key(name);
+        let warning = |(name, (secret, key)): (&String, &(String, String))| {
+            printable(&format!(
+                "warning: `*` leaves out {name}, which decides what code runs; the line `{name}={secret}#{key}` passes it"
+            ))
+        };
+        self.left_out.iter().filter(|(name, _)| !is_set(name)).map(warning).collect()
     }
 
     /// The names whose values differ in `other`.
@@ -97,9 +115,7 @@ fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMa
 
         let why = if name.is_empty() || !(mapping.has_exact_names || is_variable(&name)) {
             "which is not a valid variable name: put a prefix before the `*`"
-        } else if is_reserved(&name) {
-            "which decides what code runs: put a prefix before the `*`, or map this key by name after it"
-        } else if selected.insert(name.clone(), (key.clone(), value)).is_some() {
+        } else if selected.insert(name.clone(), (key.clone(), value)).is_some() && !is_reserved(&name) {
             "as another key does: map the keys one by one"
         } else {
             continue;
@@ -115,6 +131,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_line_that_names_a_reserved_variable_sets_it() {
+        let data = SecretData::new(json!({"A": "a", "path": "/x", "PATH": "/y"}).as_object().unwrap().clone());
+        for (lines, names, warnings) in [
+            (&["*=s/a"][..], &["A"][..], 1),
+            (&["*=s/a", "PATH=s/a#path"], &["A", "PATH"], 0),
+            (&["PATH=s/a#path", "*=s/a"], &["A", "PATH"], 0),
+            (&["APP_*=s/a?names=exact"], &["APP_A", "APP_PATH", "APP_path"], 0),
+        ] {
+            let mut values = Values::default();
+            for line in lines {
+                values.add(&Mapping::parse(line).unwrap(), &data).unwrap();
+            }
+            assert_eq!(values.variables.keys().map(String::as_str).collect::<Vec<_>>(), names, "{lines:?}");
+            assert!(values.variables.get("PATH").is_none_or(|value| value.as_str() == "/x"), "{lines:?}");
+            assert_eq!(values.omissions().len(), warnings, "{lines:?}");
+        }
+    }
 
     #[test]
     fn the_ttl_of_a_static_role_is_no_change() {
