@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use crate::variables::{Differences, EditedKeys, Erasure, VariableChange, VariableName};
+use crate::outcome::Outcome;
+use crate::variables::{Differences, Erasure, VariableChange, VariableName};
 use crate::{Nullable, ParseError};
 
 /// The conditions of a search. All must match.
@@ -125,8 +126,8 @@ pub struct OperationResult {
     pub versions: Option<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// For `edit`.
-    pub keys: Option<EditedKeys>,
+    /// The outcome of an operation that changes a secret. The findings also cover the source of a move.
+    pub keys: Option<Outcome>,
     /// For each variable that an `edit` undid: the version that the value came from.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<String, u64>,
@@ -141,7 +142,7 @@ pub struct OperationResult {
     pub differences: Option<Differences>,
     /// For `erase`.
     pub erasure: Option<Erasure>,
-    /// The destination had the value already.
+    /// Nothing was written, because the secret was so already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
     /// An earlier request with this `Idempotency-Key` did it.

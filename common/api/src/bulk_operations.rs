@@ -9,6 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_with::skip_serializing_none;
 
+use crate::outcome::Accepted;
 use crate::parse::parse_variant;
 use crate::rotations::BulkRotate;
 use crate::variables::{BulkDiff, BulkEdit, BulkErase, BulkHistory, BulkNames};
@@ -29,9 +30,12 @@ pub struct BulkRequest<Operation = BulkOperation> {
     /// Applies all operations or none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub atomic: bool,
-    /// Goes on in spite of harm that the operations do not name. Without it, such harm refuses the whole batch.
+    /// The harm to accept. Any other refuses the whole batch.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
+    /// Changes nothing. Each result has the outcome of its operation, with all findings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    pub dry_run: bool,
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
 }
@@ -40,7 +44,14 @@ impl BulkRequest {
     /// These operations, of which a refusal or a failure stops the later ones.
     pub fn of(operations: impl IntoIterator<Item = impl Into<BulkOperation>>) -> Self {
         let operations = operations.into_iter().map(Into::into).collect();
-        Self { operations, continue_on_error: false, atomic: false, force: false, purpose: None }
+        Self {
+            operations,
+            continue_on_error: false,
+            atomic: false,
+            force: Accepted::NONE,
+            dry_run: false,
+            purpose: None,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::grants::GrantUse;
+use crate::outcome::Accepted;
 use crate::sdk::CacheGuidance;
 use crate::{SecretData, SecretJson};
 
@@ -81,6 +82,9 @@ pub struct Write {
     pub value: SecretJson,
     /// Writes only if this is the current version; 0 if there must be none. With null it always writes.
     pub expected_version: Option<u32>,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// A version that was written.
@@ -93,6 +97,9 @@ pub struct Written {
     pub version: u64,
     /// Its time.
     pub created: String,
+    /// Whether the secret had the value already. `version` is then the one that it had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unchanged: bool,
 }
 
 /// Parameters of a delete.
@@ -105,6 +112,9 @@ pub struct DeleteQuery {
     /// Permanently removes the secret and all its versions.
     #[serde(default)]
     pub destroy: bool,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// Versions of a secret.
@@ -117,6 +127,9 @@ pub struct Versions {
     /// The version numbers.
     #[cfg_attr(test, schema(min_items = 1, max_items = 100))]
     pub versions: Vec<u32>,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// Filters for an event stream.
@@ -230,9 +243,12 @@ pub struct Bulk {
     /// Applies all operations or none.
     #[serde(default)]
     pub atomic: bool,
-    /// Overrides a refusal of known harm.
+    /// Changes nothing. Each result has the outcome of its operation, with all findings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    pub dry_run: bool,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
     /// The purpose, for rules and the audit log, or null.
     pub purpose: Option<String>,
 }
@@ -249,9 +265,9 @@ pub struct CopyRequest {
     pub to: String,
     /// The destination's expected version; 0 (the default, also for null) if it must not exist.
     pub expected_version: Option<u32>,
-    /// Overrides a refusal of known harm.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
     /// The purpose, for rules and the audit log, or null.
     pub purpose: Option<String>,
 }

@@ -5,12 +5,18 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::outcome::Accepted;
 use crate::{Nullable, SecretData};
 
 /// The request header that names the only key that a reader needs, escaped as in a URI.
 pub const KEY_HEADER: &str = "keyward-key";
 /// The request header that limits a wrapped read to one key, escaped as in a URI. `wrap_info.key` confirms it.
 pub const WRAP_KEY_HEADER: &str = "keyward-wrap-key";
+/// The request header that is `true` if the caller herself has stated the `cas` of a guarded write. She then means to
+/// replace every value of that version. A client's own check-and-set goes without it.
+pub const STATED_VERSION_HEADER: &str = "keyward-stated-version";
+/// The warning of a guarded write that has added no version. The response describes the current one.
+pub const UNCHANGED_WARNING: &str = "nothing changed, so no version was written";
 
 /// An element of `data.keys` of `GET <mount>/subkeys/<path>?details=true`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -78,16 +84,16 @@ pub struct AliasMove {
     /// The version that it points to now, or null if it does not exist.
     #[cfg_attr(test, schema(value_type = Option<u64>, required = true))]
     pub expected_previous_version: Nullable<u64>,
-    /// Promotes a staged version although it undoes later changes.
+    /// The harm to accept, such as the loss of changes that came after a staged version.
     // A policy may permit only the other parameters, so false is not sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub force: Option<bool>,
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 impl AliasMove {
     /// Points `alias` to `version`, if it points to `expected` now.
     pub fn new(alias: &str, version: u64, expected: Option<u64>) -> Self {
-        Self { alias: alias.to_owned(), version, expected_previous_version: expected.into(), force: None }
+        Self { alias: alias.to_owned(), version, expected_previous_version: expected.into(), force: Accepted::NONE }
     }
 }
 

@@ -8,6 +8,7 @@ use serde_with::skip_serializing_none;
 
 use crate::Hidden;
 use crate::destructions::DestructionReport;
+use crate::outcome::{Accepted, Finding};
 
 /// The `meta.json` of a backup. It is part of the file's format, and is passed on as it is.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,9 +52,9 @@ pub struct RestoreQuery {
     pub until: Option<String>,
     /// With `changes`: announces the last state after them, and says whether its revocations are applied or only named.
     pub apply_revocations: Option<bool>,
-    /// Restores although later versions of transit keys are lost.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    /// The harm to accept, such as the loss of later versions of transit keys.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
     /// Only reports, and changes nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -132,6 +133,9 @@ pub struct RestoreSecretsQuery {
     pub until: Option<String>,
     /// Leaves out the values that were destroyed since the backup. The default is `backup.apply_destructions`.
     pub apply_destructions: Option<bool>,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The result of a restore of secrets.
@@ -149,6 +153,9 @@ pub struct RestoredSecrets {
     pub counts: BTreeMap<String, u64>,
     /// The lists of destructions that were used.
     pub destructions: DestructionReport,
+    /// The harm: in a dry run all of it, and otherwise what the request has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 /// The result of restoring one secret.

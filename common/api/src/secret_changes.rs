@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use crate::outcome::Accepted;
 use crate::{Nullable, SecretJson};
 
 /// A new secret.
@@ -48,6 +49,9 @@ pub struct AddVersionRequest {
     #[serde(default, skip_serializing_if = "Nullable::is_absent")]
     #[cfg_attr(test, schema(value_type = Option<String>, format = DateTime))]
     pub expires_at: Nullable<String>,
+    /// The harm to accept.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The options for disabling a version.
@@ -77,9 +81,9 @@ pub struct SetAliasRequest {
     pub expected_previous_version: Nullable<u64>,
     /// For `current`: disables the old version in the same step. Always `disable`.
     pub demote: Option<String>,
-    /// Promotes a staged version although it undoes later changes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    /// The harm to accept, such as the loss of changes that came after a staged version.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The condition for removing an alias.

@@ -27,6 +27,9 @@ pub struct BulkEdit {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
     pub existing: Option<Existing>,
+    /// Also removes the variables that `variables` or `from` lacks, and replaces the others unless `existing` is given.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
     /// Starts without variables if the current version is deleted or destroyed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recreate: bool,
@@ -44,7 +47,8 @@ impl BulkEdit {
     }
 }
 
-/// The rule for a variable that has another value. With it, given values are compared for a caller who may read.
+/// The rule for a variable that has another value. `refuse` fails the operation, and `confirm` gives a finding of the
+/// kind `drops`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ExistingVariables))]
@@ -52,6 +56,7 @@ pub enum Existing {
     Refuse,
     Keep,
     Replace,
+    Confirm,
 }
 
 /// The change of one variable: exactly one of `value`, `generate`, `remove`, `copy`, `move` and `undo`.
@@ -73,7 +78,8 @@ pub struct VariableEdit {
     /// Gives it the value from before its last change that is not undone yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// Whether an existing variable may be replaced. Without `existing`, only `copy` and `move` may not.
+    /// Whether an existing variable may be replaced. Without `existing`, `copy` and `move` refuse, and
+    /// `generate` is as with `confirm`.
     pub overwrite: Option<bool>,
 }
 
@@ -211,32 +217,6 @@ pub struct Erasure {
     pub lost: Vec<String>,
     /// The other variables that have the value now, and keep it.
     pub copies: Vec<String>,
-}
-
-/// The names of the variables of an edit, by what happened to them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct EditedKeys {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub added: Vec<String>,
-    /// Without `existing`, a given value counts as a change even if it equals the old one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub changed: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub removed: Vec<String>,
-    /// They had the value already.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unchanged: Vec<String>,
-    /// They had another value, and `existing` is `keep`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub kept: Vec<String>,
-    /// They were to be removed, and did not exist.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub absent: Vec<String>,
-    /// In place of `added` and `changed`, for a caller who may not list the names.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub set: Vec<String>,
 }
 
 /// The caller and the operation behind a change of a variable.

@@ -8,7 +8,7 @@ routes! {
     tag = "bulk", "Several operations in one request.";
     responses = [
         crate::bulk::OperationResult,
-        crate::variables::EditedKeys,
+        crate::outcome::Outcome,
         crate::variables::VariableAuthor,
         crate::variables::VariableChange,
         crate::variables::VariableName,
