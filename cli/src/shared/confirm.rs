@@ -3,9 +3,13 @@
 //! Known harm that a command does not name is refused before anything changes, and only `-force` overrides that. A
 //! terminal puts the refusal as a question whose default is no, so a script gets the result of that default.
 
+use std::io::Write as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use keyward_api::error::{Code, GUARD_HEADER};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_model::text::printable;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Refusal};
 
 use crate::error::CliError;
 use crate::terminal::input;
@@ -14,30 +18,231 @@ use crate::terminal::output::Output;
 /// The words with which a refusal ends.
 pub(crate) const UNCHANGED: &str = "nothing was changed";
 
-/// The flag that answers a question in advance, and whether it was given.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Flag {
-    /// `-force`, for harm that the command does not name.
-    Force(bool),
-    /// `-yes`, for a plan or a list that the command has just shown.
-    Yes(bool),
-}
-
-/// Goes on if the flag was given, in a dry run, or if a terminal answers yes. For harm, `text` says what would be lost
-/// and gives the safe command.
+/// Goes on with the plan or list in `text` if `-yes` was given, if no request is sent, or if a terminal answers yes.
 ///
 /// # Errors
 /// Otherwise.
-pub(crate) fn confirm(text: &str, flag: Flag) -> Result<(), CliError> {
-    let (is_given, question, advice) = match flag {
-        Flag::Force(is_given) => (is_given, "Do it anyway?", "to do it anyway, add -force"),
-        Flag::Yes(is_given) => (is_given, "Go on?", "to go on, add -yes"),
-    };
-    if is_given || input::is_dry_run() {
-        return Ok(());
+pub(crate) fn agree(text: &str, is_given: bool) -> Result<(), CliError> {
+    if is_given || input::is_dry_run() { Ok(()) } else { ask(text, "Go on?", "to go on, add -yes") }
+}
+
+/// The flag `-force` of a command that may be refused for its harm.
+#[derive(clap::Args, Clone, Default)]
+pub(crate) struct Force {
+    /// Do it in spite of these kinds of harm, which a refusal names; without a list, in spite of any
+    #[arg(long, value_name = "KIND,…", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    force: Vec<Accepted>,
+    /// Whether the command only says what it would do.
+    #[arg(skip)]
+    is_preview: bool,
+    /// The findings that the user has seen and that no longer stop the command. Clones share them.
+    #[arg(skip)]
+    settled: Arc<Mutex<Settled>>,
+}
+
+/// Findings that are settled, by their source. A node of the previous release would refuse a request that lists ids.
+#[derive(Default)]
+struct Settled {
+    own: Accepted,
+    of_server: Accepted,
+}
+
+impl Force {
+    /// For a command with `-dry-run`, whose findings are printed and stop nothing.
+    #[must_use]
+    pub(crate) fn in_preview(self, is_preview: bool) -> Self {
+        Self { is_preview, ..self }
     }
 
-    let text = text.lines().map(printable).collect::<Vec<_>>().join("\n  ");
+    /// The same flag without its first plain `-force`, for a command in which that has another meaning.
+    #[must_use]
+    pub(crate) fn without_first_plain(&self) -> Self {
+        let mut rest = self.clone();
+        if let Some(index) = rest.force.iter().position(Accepted::is_all) {
+            rest.force.remove(index);
+        }
+        rest
+    }
+
+    /// The harm that the flag accepts, and the server's findings that the user has accepted since.
+    pub(crate) fn accepted(&self) -> Accepted {
+        let mut accepted = self.given();
+        accepted.add(&self.settled().of_server);
+        accepted
+    }
+
+    /// Refuses these findings unless they are accepted. They are the command's own, or come from dry runs; those of the
+    /// server are then accepted in every later request.
+    ///
+    /// # Errors
+    /// Neither the flag nor a terminal accepts them.
+    pub(crate) fn confirm(&self, findings: Vec<Finding>) -> Result<(), CliError> {
+        let mut open: Vec<_> = findings.into_iter().filter(|finding| !self.is_settled(finding)).collect();
+        let given = self.given();
+        if !given.is_all() && !self.is_preview {
+            open.retain(|finding| !given.accepts(finding));
+        }
+        if open.is_empty() || input::is_dry_run() {
+            return Ok(());
+        }
+
+        if self.is_preview {
+            let is_refused = open.iter().any(|finding| !given.accepts(finding));
+            let advice = is_refused.then(|| format!("without -dry-run, this needs {}", flag(&given, &open)));
+            print("warning", open.iter().map(describe).chain(advice));
+        } else if given.is_all() {
+            print("forced", open.iter().map(describe));
+        } else {
+            let text = open.iter().map(describe).collect::<Vec<_>>().join("\n");
+            ask(&text, "Do it anyway?", &format!("to do it anyway, add {}", flag(&given, &open)))?;
+        }
+
+        let mut settled = self.settled();
+        settled.of_server.add_shown(open.iter().filter(|finding| finding.id.is_some()));
+        settled.own.add_shown(open.iter().filter(|finding| finding.id.is_none() && finding.kind != HarmKind::Other));
+        Ok(())
+    }
+
+    /// Sends a request to one of Keyward's own routes; `request` gets the value of its parameter `force`. If the server
+    /// refuses the request for harm that the user then accepts, it is sent again.
+    ///
+    /// # Errors
+    /// As `request` and [`Force::confirm`].
+    pub(crate) fn send<T, E: Into<CliError>>(
+        &self,
+        mut request: impl FnMut(&Accepted) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        // With a plain `-force`, the first request is not forced, because only a refusal tells what is overridden.
+        let is_plain = self.given().is_all();
+        let mut accepted =
+            if is_plain && !input::is_dry_run() { self.settled().of_server.clone() } else { self.accepted() };
+
+        loop {
+            let error = match request(&accepted) {
+                Ok(response) => return Ok(response),
+                Err(error) => error.into(),
+            };
+            if accepted.is_all() {
+                return Err(error);
+            }
+
+            let mut findings = findings_of(&error);
+            findings.retain(|finding| !accepted.accepts(finding));
+            if findings.is_empty() && !(is_plain && may_lack_evidence(&error)) {
+                return Err(error);
+            }
+            accepted.add_shown(&findings);
+            self.confirm(findings)?;
+            accepted.add(&self.accepted());
+        }
+    }
+
+    /// Like [`Force::send`], for a command with findings of its `own`. If they would be refused, `preview` gets the
+    /// server's findings from a dry run, so that one refusal lists both.
+    ///
+    /// # Errors
+    /// As `preview` and [`Force::send`].
+    pub(crate) fn send_with<T, E: Into<CliError>>(
+        &self,
+        own: Vec<Finding>,
+        preview: impl FnOnce() -> Result<Vec<Finding>, CliError>,
+        request: impl FnMut(&Accepted) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        self.confirm_with(own, preview)?;
+        self.send(request)
+    }
+
+    /// The first half of [`Force::send_with`], for a command that sends its requests in another way.
+    ///
+    /// # Errors
+    /// As `preview` and [`Force::confirm`].
+    pub(crate) fn confirm_with(
+        &self,
+        mut own: Vec<Finding>,
+        preview: impl FnOnce() -> Result<Vec<Finding>, CliError>,
+    ) -> Result<(), CliError> {
+        let given = self.given();
+        let is_refused = own.iter().any(|finding| !given.accepts(finding) && !self.is_settled(finding));
+        if is_refused && !self.is_preview && !input::is_dry_run() {
+            own.extend(preview()?);
+        }
+        self.confirm(own)
+    }
+
+    /// Like [`Force::send`], for one of Vault's paths: `request` gets a client that asks the server for the check. Under
+    /// the names `vault` and `bao`, it does not.
+    ///
+    /// # Errors
+    /// As [`Force::send`].
+    pub(crate) fn send_guarded<T, E: Into<CliError>>(
+        &self,
+        output: &Output,
+        client: &Client,
+        mut request: impl FnMut(&Client) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        if output.has_vault_words() {
+            return request(client).map_err(Into::into);
+        }
+        self.send(|accepted| request(&guard(output, client, accepted)))
+    }
+
+    fn given(&self) -> Accepted {
+        let mut given = Accepted::NONE;
+        for accepted in &self.force {
+            given.add(accepted);
+        }
+        given
+    }
+
+    fn is_settled(&self, finding: &Finding) -> bool {
+        let settled = self.settled();
+        settled.own.accepts(finding) || settled.of_server.accepts(finding)
+    }
+
+    fn settled(&self) -> MutexGuard<'_, Settled> {
+        self.settled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A client that asks Vault's paths to refuse all harm but the `accepted`, if this command makes that check.
+pub(crate) fn guard(output: &Output, client: &Client, accepted: &Accepted) -> Client {
+    if output.has_vault_words() || input::is_dry_run() {
+        return client.clone();
+    }
+    // A node of the previous release reads only this header.
+    let client = client.clone().with_header(GUARD_HEADER, if accepted.is_all() { "false" } else { "true" });
+    client.accepting(accepted)
+}
+
+/// The findings for which the server has refused a request; none for any other error.
+pub(crate) fn findings_of(error: &CliError) -> Vec<Finding> {
+    match error {
+        CliError::Refused(refusal) => refusal.findings().to_vec(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the server's search for harm may have caused this error, and nothing was written.
+fn may_lack_evidence(error: &CliError) -> bool {
+    let CliError::Refused(refusal @ Refusal { status: 502 | 503, .. }) = error else { return false };
+    refusal.is_any(&[Code::UNAVAILABLE, Code::PROVIDER_UNAVAILABLE, Code::PROVIDER_PROTOCOL_ERROR])
+        && refusal.details.codes.cause.is_none()
+}
+
+/// The flag that accepts the kinds of these findings, and what was `given`.
+fn flag(given: &Accepted, findings: &[Finding]) -> String {
+    let mut needed = Accepted::kinds(findings.iter().map(|finding| finding.kind));
+    needed.add(given);
+    if needed.is_all() { "-force".to_owned() } else { format!("-force={needed}") }
+}
+
+fn describe(finding: &Finding) -> String {
+    if finding.kind == HarmKind::Other { finding.to_string() } else { format!("[{}] {finding}", finding.kind) }
+}
+
+/// Asks a terminal whether to go on in spite of `text`. Without one, it refuses with the `advice`.
+fn ask(text: &str, question: &str, advice: &str) -> Result<(), CliError> {
+    let text = indented(text);
     if !input::is_interactive() {
         return Err(CliError::Usage(format!("{text}\n  {UNCHANGED}; {advice}")));
     }
@@ -49,80 +254,13 @@ pub(crate) fn confirm(text: &str, flag: Flag) -> Result<(), CliError> {
     Err(CliError::Usage(UNCHANGED.into()))
 }
 
-/// The flag `-force` of a command that may be refused for its harm.
-#[derive(clap::Args, Clone, Copy, Default)]
-pub(crate) struct Force {
-    /// Do it in spite of the harm that a refusal has named
-    #[arg(long)]
-    pub(crate) force: bool,
-}
-
-impl Force {
-    /// For a step whose harm has been confirmed, or that does none.
-    pub(crate) const GIVEN: Self = Self { force: true };
-
-    /// Refuses harm that only the command line can know.
-    ///
-    /// # Errors
-    /// As [`confirm`].
-    pub(crate) fn confirm(self, harm: &str) -> Result<(), CliError> {
-        confirm(harm, Flag::Force(self.force))
-    }
-
-    /// Sends a request to one of Keyward's own routes; `request` gets the value of its parameter `force`. If the server
-    /// refuses the harm and a terminal accepts it, the request is sent again.
-    ///
-    /// # Errors
-    /// As `request` and [`confirm`].
-    pub(crate) fn send<T, E: Into<CliError>>(
-        self,
-        mut request: impl FnMut(bool) -> Result<T, E>,
-    ) -> Result<T, CliError> {
-        let result = request(self.force).map_err(Into::into);
-        let Some(harm) = result.as_ref().err().and_then(harm_of).filter(|_| !self.force) else { return result };
-
-        self.confirm(&harm)?;
-        request(true).map_err(Into::into)
-    }
-
-    /// Like [`Force::send`], for one of Vault's paths: `request` gets a client that asks the server for the check, except
-    /// under the names `vault` and `bao`.
-    ///
-    /// # Errors
-    /// As [`Force::send`].
-    pub(crate) fn send_guarded<T, E: Into<CliError>>(
-        self,
-        output: &Output,
-        client: &Client,
-        mut request: impl FnMut(&Client) -> Result<T, E>,
-    ) -> Result<T, CliError> {
-        self.send(|force| request(&Self { force }.guard(output, client)))
-    }
-
-    /// A client that asks Vault's paths for the check, if this command makes it.
-    pub(crate) fn guard(self, output: &Output, client: &Client) -> Client {
-        let client = client.for_key(None);
-        if output.has_vault_words() || input::is_dry_run() {
-            return client;
-        }
-        client.with_header(GUARD_HEADER, if self.force { "false" } else { "true" })
-    }
-
-    /// Like [`Force::confirm`], for everything that was found.
-    ///
-    /// # Errors
-    /// As [`confirm`].
-    pub(crate) fn confirm_all(self, findings: &[String]) -> Result<(), CliError> {
-        if findings.is_empty() { Ok(()) } else { self.confirm(&findings.join("\n")) }
+fn print(label: &str, texts: impl Iterator<Item = String>) {
+    for text in texts {
+        // Failing to write a hint is not an error.
+        writeln!(std::io::stderr(), "{label}: {}", indented(&text)).ok();
     }
 }
 
-/// The harm for which the server has refused a request.
-fn harm_of(error: &CliError) -> Option<String> {
-    let CliError::Refused(refusal) = error else { return None };
-    refusal
-        .errors
-        .last()
-        .filter(|_| refusal.is(Code::NEEDS_FORCE))
-        .map(|message| keyward_api::error::harm(message).to_owned())
+fn indented(text: &str) -> String {
+    text.lines().map(printable).collect::<Vec<_>>().join("\n  ")
 }

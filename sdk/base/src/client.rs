@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use keyward_api::Hidden;
 use keyward_api::error::{Code, carries_data, messages};
+use keyward_api::outcome::{Accepted, FORCE_HEADER};
 use keyward_model::Secret;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
@@ -196,6 +197,15 @@ impl Client {
     /// Adds a header to every request.
     pub fn with_header(mut self, name: &'static str, value: &'static str) -> Self {
         self.extra.insert(name, HeaderValue::from_static(value));
+        self
+    }
+
+    /// Accepts this harm in every request to Vault's paths that asks for the server's check.
+    pub fn accepting(mut self, accepted: &Accepted) -> Self {
+        match HeaderValue::from_str(&accepted.to_string()) {
+            Ok(list) if !accepted.is_none() => self.extra.insert(FORCE_HEADER, list),
+            _ => self.extra.remove(FORCE_HEADER),
+        };
         self
     }
 
