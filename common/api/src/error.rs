@@ -9,7 +9,8 @@ use serde_json::Value;
 
 pub use self::code::Code;
 pub use self::codes::{APPROVAL_HEADER, CAUSE_HEADER, CODE_HEADER, Codes, DECISION_HEADER, HINT_HEADER, approval_id};
-pub use self::words::{FORCE_SUFFIX, Warning, harm, ignored_parameters, unknown_mount_type};
+pub use self::words::{FORCE_SUFFIX, Warning, ignored_parameters, unknown_mount_type};
+use crate::outcome::{Finding, HarmKind};
 use crate::{Nullable, parse};
 
 /// The prefix of the `type` of Keyward's problem documents.
@@ -58,6 +59,9 @@ pub struct Problem {
     /// With `APPROVAL_REQUIRED`: the request that waits for approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approval_id: Option<String>,
+    /// All harm that `force` has not accepted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
     /// The rejected items of a batch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<ItemError>,
@@ -89,6 +93,9 @@ pub struct ItemError {
     /// With `APPROVAL_REQUIRED`: the request that waits for approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approval_id: Option<String>,
+    /// With `NEEDS_FORCE`: the harm of this item.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 impl Problem {
@@ -116,6 +123,16 @@ pub fn messages(body: &Value) -> Vec<String> {
     warnings
 }
 
+/// The harm that an error response of any API refuses; none if it is another error. A node of 0.22 sends only a message,
+/// which becomes one finding of the kind [`HarmKind::Other`].
+pub fn findings(codes: &Codes, body: &Value) -> Vec<Finding> {
+    let sent: Vec<Finding> = parse(&body["findings"]).unwrap_or_default();
+    if !sent.is_empty() || !codes.is_any(&[Code::NEEDS_FORCE, Code::POLICY_NEEDS_FORCE]) {
+        return sent;
+    }
+    vec![Finding::new(HarmKind::Other, words::harm(&messages(body).join("\n")))]
+}
+
 /// Whether the body of a 404 is a regular response, as for a deleted version of a secret. A disabled version only looks
 /// deleted for the sake of Vault's clients, and counts as absent.
 pub fn carries_data(body: &Value) -> bool {
@@ -124,4 +141,28 @@ pub fn carries_data(body: &Value) -> bool {
 
 fn texts(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(status: u16, body: &Value) -> Vec<Finding> {
+        findings(&Codes::read(status, &http::HeaderMap::new(), body), body)
+    }
+
+    #[test]
+    fn a_refusal_has_the_findings_that_were_sent() {
+        let sent = vec![Finding::new(HarmKind::Drops, "A is lost").variable("A").identified()];
+        assert_eq!(read(409, &json!({ "errors": [format!("A is lost{FORCE_SUFFIX}")], "findings": sent })), sent);
+        assert_eq!(read(409, &json!({ "errors": ["a rotation is under way"] })), []);
+    }
+
+    #[test]
+    fn the_message_of_the_previous_release_is_one_finding() {
+        let body = json!({ "errors": [format!("A is lost\nB is lost{FORCE_SUFFIX}")] });
+        assert_eq!(read(409, &body), [Finding::new(HarmKind::Other, "A is lost\nB is lost")]);
+    }
 }

@@ -12,6 +12,12 @@ use serde_with::skip_serializing_none;
 /// The header that names the [`Accepted`] harm of a request, for clients of Vault's paths.
 pub const FORCE_HEADER: &str = "keyward-force";
 
+/// The name by which the reader of messages knows [`Accepted`].
+pub(crate) const ACCEPTED: &str = "Accepted";
+/// The forms of [`Accepted`], for errors.
+pub(crate) const ACCEPTED_FORMS: &str =
+    "true, false or a list of drops, erases, in-use, exposes, breaks, locks-out and mistake";
+
 /// The number of hexadecimal digits in the id of a finding.
 const ID_DIGITS: usize = 12;
 
@@ -277,7 +283,7 @@ impl Serialize for Accepted {
 
 impl<'de> Deserialize<'de> for Accepted {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AcceptedVisitor)
+        deserializer.deserialize_newtype_struct(ACCEPTED, AcceptedVisitor)
     }
 }
 
@@ -287,7 +293,11 @@ impl<'de> Visitor<'de> for AcceptedVisitor {
     type Value = Accepted;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a boolean or a list of kinds of harm")
+        formatter.write_str(ACCEPTED_FORMS)
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<Accepted, D::Error> {
+        deserializer.deserialize_any(self)
     }
 
     fn visit_bool<E: de::Error>(self, is_all: bool) -> Result<Accepted, E> {
@@ -369,6 +379,17 @@ mod tests {
         assert!(accepted.accepts(&dropped("A")));
         assert!(!accepted.accepts(&dropped("B")));
         assert!(!accepted.covers(HarmKind::Drops));
+    }
+
+    #[test]
+    fn the_reader_of_requests_names_the_kinds() {
+        let read = |text| crate::parse_text::<Accepted>(text, crate::Null::Invalid);
+        assert_eq!(read(r#"["erases"]"#), Ok(Accepted::kinds([HarmKind::Erases])));
+        assert_eq!(read("true"), Ok(Accepted::ALL));
+        for text in [r#"["erase"]"#, "null", "1"] {
+            let message = read(text).unwrap_err().to_string();
+            assert!(HarmKind::ALL.iter().all(|kind| message.contains(kind.name())), "{message}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod codes;
 pub mod failure;
+mod harm;
 pub mod held;
 mod message;
 mod no_decision;
@@ -14,8 +15,10 @@ pub mod replay;
 
 use std::borrow::Cow;
 
+pub use harm::harm_message;
 use keyward_api::conditions::{ENTITY_DISABLED, STEP_UP_TEXT, TICKET_TEXT};
-use keyward_api::error::{Code, FORCE_SUFFIX};
+use keyward_api::error::Code;
+use keyward_api::outcome::Finding;
 use keyward_kv::KvError;
 use keyward_kv::external::Fault;
 use keyward_model::{Ulid, UriError};
@@ -114,6 +117,8 @@ pub enum Refusal {
     Described(Problem, Box<str>),
     /// A typed problem caused by these items of the request.
     Items(Problem, Vec<ItemError>),
+    /// Harm that the caller has not accepted. See [`Refusal::unless_accepted`].
+    Harm(Problem, Vec<Finding>),
     /// The command needs an approval. The write path turns this into [`Detail::Approval`].
     Held(DeferredSubmission),
 }
@@ -129,6 +134,8 @@ pub struct ItemError {
     pub detail: Option<Detail>,
     /// Instead of `detail`: the defect of a malformed item.
     pub defect: Option<String>,
+    /// The harm that the item would do.
+    pub findings: Vec<Finding>,
 }
 
 /// The detail of a problem document.
@@ -265,27 +272,6 @@ impl Refusal {
         Self::Explained(problem, Detail::Text(text))
     }
 
-    /// 409 for known harm that the request does not name. `harm` says what would be lost and gives the safe command. It
-    /// holds no value, and only names that the caller may know.
-    pub fn harm(harm: &str) -> Self {
-        Self::Described(Problem::NEEDS_FORCE, format!("{harm}{FORCE_SUFFIX}").into())
-    }
-
-    /// Refuses a request with [`Refusal::harm`] if anything was found, with one line for each finding.
-    ///
-    /// # Errors
-    /// There are findings.
-    pub fn unless_harmless(mut findings: Vec<String>) -> Result<(), Self> {
-        // A folder can have a finding for each of its secrets.
-        const LINES_MAX: usize = 20;
-
-        if findings.len() > LINES_MAX {
-            let more = findings.split_off(LINES_MAX).len();
-            findings.push(format!("and {more} more"));
-        }
-        if findings.is_empty() { Ok(()) } else { Err(Self::harm(&findings.join("\n"))) }
-    }
-
     /// Like [`Refusal::parts`], for a request that presented a token.
     pub fn parts_with_token(&self) -> ErrorParts {
         let parts = self.parts();
@@ -402,6 +388,10 @@ impl Refusal {
             }
             Self::Held(_) => Self::Problem(Problem::APPROVAL_REQUIRED).parts(),
             Self::Described(problem, text) => errors(problem.status, problem.code, vec![text.to_string()]),
+            Self::Harm(problem, findings) => ErrorParts {
+                body: Some(json!({ "errors": [harm_message(findings)], "findings": findings })),
+                ..Self::Problem(*problem).parts()
+            },
             Self::Explained(problem, _) | Self::Items(problem, _) => Self::Problem(*problem).parts(),
         }
     }
@@ -427,7 +417,15 @@ impl Refusal {
 
     /// Returns whether the error affects only one item of a request, not the others.
     pub fn is_item_error(&self) -> bool {
-        matches!(self, Self::Denied | Self::Forbidden(_) | Self::Problem(_) | Self::Explained(..) | Self::Described(..))
+        matches!(
+            self,
+            Self::Denied
+                | Self::Forbidden(_)
+                | Self::Problem(_)
+                | Self::Explained(..)
+                | Self::Described(..)
+                | Self::Harm(..)
+        )
     }
 
     /// Converts this into the error of the item at `index`.
@@ -437,7 +435,7 @@ impl Refusal {
             Self::Described(problem, text) if *problem == Problem::INVALID_FIELD => Some(text.to_string()),
             _ => None,
         };
-        ItemError { index, problem: self.problem(), detail, defect }
+        ItemError { index, problem: self.problem(), detail, defect, findings: self.findings().to_vec() }
     }
 
     /// Returns the typed problem for the native API.
@@ -446,6 +444,7 @@ impl Refusal {
             Self::Problem(problem)
             | Self::Explained(problem, _)
             | Self::Described(problem, _)
+            | Self::Harm(problem, _)
             | Self::Items(problem, _) => *problem,
             Self::Malformed(_)
             | Self::MalformedList(_)

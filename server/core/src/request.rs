@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use keyward_api::error::Code;
+use keyward_api::outcome::{Accepted, FORCE_HEADER, UnknownKind};
 use keyward_model::{Id, Timestamp};
 use keyward_node::limits::{BodyReservation, ReadMemory};
 use keyward_node::tls::client::ClientCertificate;
@@ -40,7 +41,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 pub use self::progress::Progress;
 pub use self::strict::is_strict_object;
-use crate::error::Refusal;
+use crate::error::{Problem, Refusal};
 use crate::metrics::RouteFamily;
 use crate::request::consultation::Consultation;
 use crate::request::evidence::DpopContext;
@@ -63,6 +64,7 @@ static WRAP_TTL: HeaderName = HeaderName::from_static("x-vault-wrap-ttl");
 static MFA: HeaderName = HeaderName::from_static("x-vault-mfa");
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 static GRANT: HeaderName = HeaderName::from_static(GRANT_HEADER);
+static FORCE: HeaderName = HeaderName::from_static(FORCE_HEADER);
 static RECOVER: HeaderName = HeaderName::from_static("x-vault-recover-snapshot-id");
 /// The header that names a namespace.
 pub static NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
@@ -536,6 +538,12 @@ impl Request {
         self.headers.get(keyward_api::error::GUARD_HEADER).is_some_and(|value| value == "true")
     }
 
+    /// The harm that a request to one of Vault's paths accepts: all of it for Vault's clients, and otherwise what
+    /// `Keyward-Force` lists.
+    pub fn accepted(&self) -> Accepted {
+        if self.is_guarded() { listed_harm(&self.headers).unwrap_or_default() } else { Accepted::ALL }
+    }
+
     /// Whether the client is one of Keyward's, also if it accepts known harm. Only Vault's clients need Vault's result.
     pub fn is_from_keyward(&self) -> bool {
         self.headers.contains_key(keyward_api::error::GUARD_HEADER)
@@ -572,6 +580,11 @@ impl Request {
         self.wrap_ttl = wrap_ttl(&self.headers)?;
         if first_header(&self.headers, &IDEMPOTENCY_KEY).is_some() {
             self.idempotency_key = idempotency_key(&self.headers)?;
+        }
+        if first_header(&self.headers, &FORCE).is_some() {
+            listed_harm(&self.headers).map_err(|unknown| {
+                Refusal::Described(Problem::INVALID_FIELD, format!("`Keyward-Force` is invalid: {unknown}").into())
+            })?;
         }
         self.presents_grant = first_header(&self.headers, &GRANT).is_some();
         Ok(())
@@ -805,6 +818,15 @@ fn check_mfa(headers: &HeaderMap) -> Result<(), Refusal> {
         )));
     }
     Ok(())
+}
+
+/// The harm that `Keyward-Force` lists, in one header or in several.
+fn listed_harm(headers: &HeaderMap) -> Result<Accepted, UnknownKind> {
+    let mut accepted = Accepted::NONE;
+    for value in headers.get_all(&FORCE) {
+        accepted.add(&value.to_str().map_err(|_| UnknownKind)?.parse()?);
+    }
+    Ok(accepted)
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {

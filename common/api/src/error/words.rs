@@ -167,8 +167,8 @@ pub fn ignored_parameters(warning: &str) -> Vec<&str> {
     list.map(|(_, names)| names.trim_end_matches(']').split_whitespace().collect()).unwrap_or_default()
 }
 
-/// The harm that a message of `NEEDS_FORCE` describes, for display.
-pub fn harm(message: &str) -> &str {
+/// The harm that a message of `NEEDS_FORCE` describes.
+pub(super) fn harm(message: &str) -> &str {
     message.strip_suffix(FORCE_SUFFIX).unwrap_or(message)
 }
 

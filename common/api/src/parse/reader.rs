@@ -170,6 +170,13 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         if name == crate::nullable::OR_NULL {
             return visitor.visit_newtype_struct(Self { null: Null::OnlyInOption, ..self });
         }
+        if name == crate::outcome::ACCEPTED {
+            let read = match self.coercion.and_then(|coercion| (coercion.boolean)(self.text)) {
+                Some(is_all) => visitor.visit_bool(is_all),
+                None => self.deserialize_any(visitor),
+            };
+            return read.map_err(|_| ParseError::expected(crate::outcome::ACCEPTED_FORMS));
+        }
         self.json().deserialize_newtype_struct(name, visitor).map_err(ParseError::custom)
     }
 

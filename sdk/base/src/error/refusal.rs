@@ -3,7 +3,8 @@
 use http::HeaderMap;
 use keyward_api::conditions::Missing;
 use keyward_api::denial::Advice;
-use keyward_api::error::{Code, Codes, DECISION_HEADER, HINT_HEADER, Problem};
+use keyward_api::error::{Code, Codes, DECISION_HEADER, HINT_HEADER, Problem, findings};
+use keyward_api::outcome::Finding;
 use serde_json::Value;
 
 /// An HTTP error response.
@@ -52,6 +53,8 @@ pub struct ErrorDetails {
     pub is_problem: bool,
     /// For a denial: who was refused what, and what would allow it.
     pub advice: Option<Advice>,
+    /// The harm that the request did not accept.
+    pub findings: Vec<Finding>,
 }
 
 impl Refusal {
@@ -68,6 +71,11 @@ impl Refusal {
     /// The code, if this release knows it.
     pub fn code(&self) -> Option<Code> {
         self.details.codes.known()
+    }
+
+    /// The harm that the request did not accept. It is empty unless `force` would help.
+    pub fn findings(&self) -> &[Finding] {
+        &self.details.findings
     }
 
     /// Whether the code of a second factor was refused or is lacking. The server's message says why.
@@ -113,11 +121,9 @@ impl Refusal {
 impl ErrorDetails {
     /// Reads an error response of any API. `body` is null unless it is JSON.
     pub fn read(status: u16, headers: &HeaderMap, body: &Value) -> Self {
-        let common = Self {
-            codes: Codes::read(status, headers, body),
-            advice: Advice::from_headers(headers),
-            ..Self::default()
-        };
+        let codes = Codes::read(status, headers, body);
+        let findings = findings(&codes, body);
+        let common = Self { codes, findings, advice: Advice::from_headers(headers), ..Self::default() };
         match Problem::from_body(body) {
             Some(Problem { detail, hint, decision_id, errors, .. }) => {
                 let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();

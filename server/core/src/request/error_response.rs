@@ -8,7 +8,7 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use crate::error::held::{approval_required, change_id};
-use crate::error::{Detail, ItemError, Problem, Refusal, outcome_unknown, rotation_active, rotation_id};
+use crate::error::{Detail, ItemError, Problem, Refusal, harm_message, outcome_unknown, rotation_active, rotation_id};
 use crate::request::{Api, Request};
 
 /// The `Retry-After` seconds for errors that do not specify any.
@@ -42,8 +42,7 @@ pub fn vault_error(presented: bool, refusal: &Refusal) -> ApiResponse {
     ApiResponse { retry_after_s: parts.retry_after, headers, ..response }
 }
 
-/// Renders a problem document: constants and the request id, never request or stored data. `presented` is whether the
-/// request had a token.
+/// Renders a problem document, which never holds a secret value. `presented` is whether the request had a token.
 pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     let problem = match refusal {
         Refusal::Unauthenticated if !presented => Problem::UNAUTHENTICATED,
@@ -62,6 +61,10 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     match refusal {
         Refusal::Explained(_, Detail::Text(text)) | Refusal::BoundToken(_, text) => body.detail = Some((*text).into()),
         Refusal::Described(_, text) => body.detail = Some(text.to_string()),
+        Refusal::Harm(_, findings) => {
+            body.detail = Some(harm_message(findings));
+            body.findings.clone_from(findings);
+        }
         Refusal::Store(fault) => body.detail = Some(fault.to_string()),
         Refusal::Explained(_, Detail::Actual(actual)) => body.actual = (*actual).into(),
         Refusal::Explained(_, Detail::Rotation(id)) => {
@@ -73,30 +76,11 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
             body.approval_id = Some(change_id(*id));
         }
         Refusal::Items(_, items) => {
-            let error = |ItemError { index, problem, detail, defect }: &ItemError| {
-                let mut error = api::ItemError {
-                    index: Some(*index),
-                    code: Some(problem.code.into()),
-                    status: problem.status,
-                    ..api::ItemError::default()
-                };
-                match detail {
-                    Some(Detail::Text(text)) => error.detail = Some((*text).into()),
-                    Some(Detail::Rotation(id)) => {
-                        error.detail = Some(rotation_active(*id));
-                        error.rotation_id = Some(rotation_id(*id));
-                    }
-                    Some(Detail::Approval(id)) => {
-                        error.detail = Some(approval_required(*id));
-                        error.approval_id = Some(change_id(*id));
-                    }
-                    None => error.detail.clone_from(defect),
-                    Some(Detail::Actual(_)) => {}
-                }
-
-                error
-            };
-            body.errors = items.iter().map(error).collect();
+            body.errors = items.iter().map(item_error).collect();
+            if problem == Problem::NEEDS_FORCE {
+                body.findings = items.iter().flat_map(|item| &item.findings).cloned().collect();
+                body.detail = Some(harm_message(&body.findings));
+            }
         }
         // Constant server messages, including the one for an unknown outcome.
         Refusal::Unavailable(text) => body.detail = Some(text.to_string()),
@@ -117,6 +101,31 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     let mut headers = challenges(problem.status, problem.code, presented);
     headers.extend(code_headers(problem.code, refusal.native_cause(body.detail.is_some())));
     ApiResponse { retry_after_s, headers, ..ApiResponse::new(problem.status, ResponseBody::Problem(text)) }
+}
+
+fn item_error(ItemError { index, problem, detail, defect, findings }: &ItemError) -> api::ItemError {
+    let mut error = api::ItemError {
+        index: Some(*index),
+        code: Some(problem.code.into()),
+        status: problem.status,
+        findings: findings.clone(),
+        ..api::ItemError::default()
+    };
+    match detail {
+        Some(Detail::Text(text)) => error.detail = Some((*text).into()),
+        Some(Detail::Rotation(id)) => {
+            error.detail = Some(rotation_active(*id));
+            error.rotation_id = Some(rotation_id(*id));
+        }
+        Some(Detail::Approval(id)) => {
+            error.detail = Some(approval_required(*id));
+            error.approval_id = Some(change_id(*id));
+        }
+        None if findings.is_empty() => error.detail.clone_from(defect),
+        None => error.detail = Some(harm_message(findings)),
+        Some(Detail::Actual(_)) => {}
+    }
+    error
 }
 
 fn code_headers(code: &'static str, cause: Option<Code>) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
