@@ -22,7 +22,7 @@ use crate::shared::secret;
 pub(crate) enum Command {
     /// Let a person, machine or group read, write, rotate or use a secret, folder or role
     #[command(
-        after_help = "Examples:\n  keyward access allow developers write secret/dev/\n  keyward access allow carl read secret/staging/shop -until=2027-03-31\n  keyward access allow billing read secret/prod/billing -purpose=charge\n  keyward access allow deploy use database/migrations"
+        after_help = "Examples:\n  keyward access allow developers write secret/dev/\n  keyward access allow carl read secret/staging/shop -until=2027-03-31\n  keyward access allow billing read secret/prod/billing -purpose=charge\n  keyward access allow developers read secret/dev/ -offline=7d\n  keyward access allow deploy use database/migrations"
     )]
     Allow {
         #[command(flatten)]
@@ -33,6 +33,9 @@ pub(crate) enum Command {
         /// Values are read or used only for this purpose; separate several by commas
         #[arg(long, value_name = "WORD")]
         purpose: Option<String>,
+        /// Let `keyward run` start during an outage, from an encrypted copy up to this age, such as 7d; 0 ends that
+        #[arg(long, value_name = "DURATION")]
+        offline: Option<String>,
     },
     /// Remove an entry that `allow` made
     Remove(EntryArguments),
@@ -77,9 +80,17 @@ pub(crate) struct EntryArguments {
 /// The request fails, or the change waits for approval.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
-        Command::Allow { entry, until, purpose } => {
+        Command::Allow { entry, until, purpose, offline } => {
             let EntryArguments { who, level, path, reason } = entry.clone();
-            let request = EntryChange { who, level, path, until: until.clone(), purpose: purpose.clone(), reason };
+            let request = EntryChange {
+                who,
+                level,
+                path,
+                until: until.clone(),
+                purpose: purpose.clone(),
+                offline: offline.clone(),
+                reason,
+            };
             change(session, &ALLOW_ACCESS.with(&request), "allowed")
         }
         Command::Remove(entry) => {

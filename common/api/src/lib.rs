@@ -49,6 +49,7 @@ pub mod mfa;
 pub mod migration;
 pub mod mounts;
 pub mod notifications;
+pub mod offline;
 pub mod outcome;
 pub mod policies;
 pub mod policy_steps;

@@ -389,6 +389,9 @@ pub struct EntryChange {
     /// The only purposes for which values are read or used, separated by commas. Without it, an entry keeps its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
+    /// How long `keyward run` may keep a copy for an outage, such as `7d`; `0` for none. Without it, an entry keeps its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offline: Option<String>,
     /// The reason, for approvers.
     pub reason: Option<String>,
 }
@@ -471,12 +474,15 @@ pub struct Entry {
     /// The only purposes for which values are read or used; empty if none is needed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purposes: Vec<String>,
+    /// How long `keyward run` may keep a copy for an outage, such as `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline: Option<String>,
 }
 
 impl Entry {
-    /// The words that follow the path: see [`for_purposes`].
+    /// The words that follow the path: its purposes, or the age of an offline copy.
     pub fn limits(&self) -> String {
-        for_purposes(&self.purposes)
+        for_purposes(&self.purposes) + &crate::offline::for_age(self.offline.as_deref())
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use keyward_model::Timestamp;
+
 use crate::Origins;
 
 /// The decision of the rules. If no rule permits or forbids, ACL policies decide.
@@ -25,6 +27,8 @@ pub struct Decision {
     pub keeps_retention: bool,
     /// Whether every permitting rule has `keepControls`.
     pub keeps_controls: bool,
+    /// The offline copies that the permitting rules allow.
+    pub offline: Vec<OfflineTerms>,
     /// The number of rules and guards that the index could not exclude.
     pub candidates: u64,
     /// For a request without an address or a channel: those for which the decision may be more restrictive.
@@ -44,6 +48,7 @@ impl Decision {
             only_names: None,
             keeps_retention: false,
             keeps_controls: false,
+            offline: Vec::new(),
             candidates: 0,
             origins: None,
         }
@@ -70,6 +75,22 @@ pub enum Effect {
     PolicyError,
     /// The request does not match the schema and is denied.
     Schema,
+}
+
+/// The limits that one permit with `offlineSeconds` puts on an offline copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OfflineTerms {
+    /// The greatest age, in seconds.
+    pub age_s: u32,
+    /// The end of the permit.
+    pub until: Option<Timestamp>,
+}
+
+impl OfflineTerms {
+    /// The end of a copy that is made at the time `now`.
+    pub fn end(self, now: Timestamp) -> Timestamp {
+        now.plus_seconds(self.age_s.into()).min(self.until.unwrap_or(Timestamp::MAX))
+    }
 }
 
 /// Limits on a grant.

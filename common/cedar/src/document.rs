@@ -263,6 +263,11 @@ impl Compiled {
         open.any(|located| located.rule.policy().effect() == cedar_policy::Effect::Permit)
     }
 
+    /// Whether a rule permits offline copies.
+    pub fn permits_offline(&self) -> bool {
+        self.rules.iter().any(|located| located.rule.offline.is_some())
+    }
+
     /// Whether a rule has a condition, such as an end.
     pub fn has_conditions(&self) -> bool {
         self.rules.iter().any(|located| located.rule.policy().has_non_scope_constraint())

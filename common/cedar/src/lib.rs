@@ -62,7 +62,7 @@ mod source;
 mod tests;
 
 pub use creators::Creator;
-pub use decision::{Decision, Effect, Obligation, Revalidate, Terms};
+pub use decision::{Decision, Effect, Obligation, OfflineTerms, Revalidate, Terms};
 pub use dependencies::Dependencies;
 pub use document::{
     CompileContext, Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, Language, ResolvedResource, RuleDiagnostic,

@@ -105,7 +105,7 @@ fn definition(rule: &Rule) -> Option<String> {
     let annotations: Vec<_> = policy.annotations().filter(|(name, _)| !matches!(*name, "id" | "source")).collect();
 
     // These limit a permit, and are no part of its Cedar policy.
-    let limits = [rule.keeps_retention, rule.keeps_controls];
+    let limits = (rule.keeps_retention, rule.keeps_controls, rule.offline);
     Some(format!("{} {annotations:?} {limits:?} {json}", rule.id))
 }
 

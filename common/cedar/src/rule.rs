@@ -9,7 +9,7 @@ use cedar_policy::{
 
 use crate::Action;
 use crate::builtin::{Actions, BuiltinSchema};
-use crate::decision::{Obligation, Terms};
+use crate::decision::{Obligation, OfflineTerms, Terms};
 use crate::dependencies::Dependencies;
 use crate::engines::NamedEngines;
 use crate::input::{CedarInput, EntityPath};
@@ -38,6 +38,8 @@ pub(crate) struct Rule {
     pub(crate) keeps_retention: bool,
     /// Its `administer` permits only schedules, and disabling and enabling versions.
     pub(crate) keeps_controls: bool,
+    /// The offline copy that it permits.
+    pub(crate) offline: Option<OfflineTerms>,
     /// It is a JSON policy with the principal `owner`.
     pub(crate) is_for_owner: bool,
     policy: Policy,
@@ -76,6 +78,7 @@ impl Rule {
             only_name: None,
             keeps_retention: false,
             keeps_controls: false,
+            offline: None,
             is_for_owner: false,
             policy,
             policy_set: OnceLock::new(),

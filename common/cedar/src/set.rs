@@ -294,6 +294,7 @@ impl RuleSet {
         let only_names = is_limited.then(|| permits.iter().filter_map(|rule| rule.only_name.clone()).collect());
         let keeps_retention = !permits.is_empty() && permits.iter().all(|rule| rule.keeps_retention);
         let keeps_controls = !permits.is_empty() && permits.iter().all(|rule| rule.keeps_controls);
+        let offline = permits.iter().filter_map(|rule| rule.offline).collect();
 
         permits.append(&mut forbids);
         Decision {
@@ -306,6 +307,7 @@ impl RuleSet {
             only_names,
             keeps_retention,
             keeps_controls,
+            offline,
             candidates,
             origins: None,
         }

@@ -26,14 +26,16 @@ pub fn is_previous(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
 /// # Errors
 /// [`Refusal::Malformed`] with the remedy, or the row cannot be read.
 pub fn require_newest(draft: &mut Draft<'_>) -> Result<(), Refusal> {
-    if is_previous(draft)? {
-        return Err(Refusal::malformed(format!(
-            "this needs format {} of the data, which is not in use yet\n\
-             ask an operator to finish the upgrade with `keyward operator formats -upgrade`",
-            build::FORMAT
-        )));
-    }
-    Ok(())
+    if is_previous(draft)? { Err(not_in_use()) } else { Ok(()) }
+}
+
+/// The refusal of data that needs the newest format.
+pub fn not_in_use() -> Refusal {
+    Refusal::malformed(format!(
+        "this needs format {} of the data, which is not in use yet\n\
+         ask an operator to finish the upgrade with `keyward operator formats -upgrade`",
+        build::FORMAT
+    ))
 }
 
 /// Returns the format in use in the applied state, for any tenant.

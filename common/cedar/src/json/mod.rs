@@ -24,6 +24,7 @@ use crate::Action;
 use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
 use crate::builtin::{BuiltinSchema, Kind};
 use crate::cedar_text::{PolicyOrigin, finish, validate};
+use crate::decision::OfflineTerms;
 use crate::document::{CompileContext, Draft, Expansion, LocatedRule};
 use crate::rule::{EntityConstraint, GUARD_PREFIX, Scope};
 use crate::source::Source;
@@ -47,10 +48,14 @@ const MEMBERS: &[&str] = &[
     "listParents",
     "keepRetention",
     "keepControls",
+    "offlineSeconds",
 ];
 /// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
 const PARENTS_REFUSED: &str = "`listParents` needs an `allow` on KV paths, without `classificationMax` or `owner`";
+const OFFLINE_REFUSED: &str = "`offlineSeconds` needs an `allow` on whole secrets, with no condition but `notAfter`";
+/// The longest `offlineSeconds`: 90 days.
+const OFFLINE_S_MAX: i64 = 90 * 86_400;
 
 /// Compiles the document called `name`.
 pub(crate) fn read(
@@ -94,7 +99,7 @@ pub(crate) fn read(
         }
 
         let mut validated = HashSet::new();
-        for Pair { policy, key, only_name, keeps_retention, keeps_controls, is_for_owner } in
+        for Pair { policy, key, only_name, keeps_retention, keeps_controls, offline_s, is_for_owner } in
             policy.into_iter().flatten()
         {
             let origin = PolicyOrigin { source, start: node.at };
@@ -108,6 +113,13 @@ pub(crate) fn read(
                 rule.keeps_retention = keeps_retention;
                 rule.keeps_controls = keeps_controls;
                 rule.is_for_owner = is_for_owner;
+                if let Some(age_s) = offline_s {
+                    // Nobody checks a condition when a copy is used.
+                    if rule.forbids || rule.conditions().has_others {
+                        draft.errors.push(source.diagnostic(node.at, OFFLINE_REFUSED));
+                    }
+                    rule.offline = Some(OfflineTerms { age_s, until: rule.conditions().until });
+                }
                 origin.lint(&rule, compile_context, &mut draft.warnings);
                 draft.rules.push(LocatedRule { rule: Arc::new(rule), line, column });
             }
@@ -142,6 +154,7 @@ struct Pair {
     only_name: Option<Arc<str>>,
     keeps_retention: bool,
     keeps_controls: bool,
+    offline_s: Option<u32>,
     is_for_owner: bool,
 }
 
@@ -267,6 +280,7 @@ fn policy(
 
     let keeps_retention = permit_flag(reader, members, "keepRetention", denies)?;
     let keeps_controls = permit_flag(reader, members, "keepControls", denies)?;
+    let offline_s = offline_seconds(reader, members);
 
     let mut parents = Vec::new();
     if let Some(node) = find(members, "listParents")
@@ -331,6 +345,7 @@ fn policy(
             only_name: resource.only_name.clone(),
             keeps_retention,
             keeps_controls,
+            offline_s,
             is_for_owner,
         })
     });
@@ -373,6 +388,12 @@ fn permit_flag(reader: &mut Reader<'_>, members: &[Member], name: &str, denies: 
         return reader.error(node.at, format!("`{name}` needs an `allow`"));
     }
     reader.boolean(node, name)
+}
+
+/// Reads `offlineSeconds`. An error is recorded in the reader.
+fn offline_seconds(reader: &mut Reader<'_>, members: &[Member]) -> Option<u32> {
+    let seconds = reader.number(find(members, "offlineSeconds")?, "offlineSeconds", 1..=OFFLINE_S_MAX)?;
+    u32::try_from(seconds).ok()
 }
 
 /// Reads every item, so that all errors are reported. Returns `None` if any item fails.

@@ -298,7 +298,7 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     (r#"{"id":"Upper"}"#, r#"`Upper`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"#),
     (
         r#"{"id":7,"effect":"maybe","extra":1}"#,
-        r#"`id`: expected a string; `effect`: expected `allow` or `deny`; `extra` is unknown here: the valid names are `id`, `effect`, `principal`, `principals`, `actions`, `resources`, `conditions`, `grant`, `obligations`, `description`, `listParents`, `keepRetention` and `keepControls`"#,
+        r#"`id`: expected a string; `effect`: expected `allow` or `deny`; `extra` is unknown here: the valid names are `id`, `effect`, `principal`, `principals`, `actions`, `resources`, `conditions`, `grant`, `obligations`, `description`, `listParents`, `keepRetention`, `keepControls` and `offlineSeconds`"#,
     ),
     (
         r#"{"conditions":{"colour":"red","mfa":"yes","purpose":[]}}"#,

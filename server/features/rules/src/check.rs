@@ -8,6 +8,7 @@ use keyward_api::routes::policies::VALIDATE_POLICIES;
 use keyward_approvals::Settings;
 use keyward_cedar::{Bindings, Compiled, Document, Expansion, Language, NamedResource, RuleDiagnostic, RuleSet};
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
 use keyward_core::request::input::invalid;
@@ -131,6 +132,12 @@ impl CheckedChange {
         }
         for (name, of_document) in &named {
             checked.check_denials(context, name, of_document).await?;
+        }
+
+        // A node of the previous release cannot read such a rule, and would then deny every request.
+        let permits_offline = |loaded: &LoadedDocument| loaded.rules.as_ref().is_some_and(|it| it.permits_offline());
+        if tables.is_previous_format() && checked.documents.values().any(|(_, loaded)| permits_offline(loaded)) {
+            return Err(formats::not_in_use());
         }
 
         checked.compare(context, permit).await

@@ -2,6 +2,7 @@
 
 pub(crate) mod borrow;
 mod draft;
+mod offline;
 mod purposes;
 mod renewal;
 pub(crate) mod restore;
@@ -89,6 +90,9 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     }
     entry.purposes = purposes::choose(given_purposes, &earlier, &mut steps.notes);
     rule.limit_to(&entry.purposes);
+    let age_s = offline::choose(wanted.offline.as_deref(), &entry, &target, &earlier, &mut steps.notes)?;
+    entry.offline = age_s.map(keyward_api::offline::age);
+    rule.permit_offline(age_s);
 
     // The name differs after a merge of entities, or if the mount now needs other actions.
     let outdated: Vec<_> = earlier.iter().filter(|other| other.document != entry.document).collect();
@@ -96,8 +100,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         return Err(Refusal::malformed(rule::edited(&entry.document)));
     }
 
-    let has_same_terms =
-        matches!(earlier.as_slice(), [only] if only.until == entry.until && only.purposes == entry.purposes);
+    let has_same_terms = matches!(earlier.as_slice(), [only] if only.until == entry.until && only.purposes == entry.purposes && only.offline == entry.offline);
     let mut pending = None;
     if !outdated.is_empty() || !has_same_terms {
         let mut changes = vec![draft::write(&entry.document, rule.text()?)];

@@ -90,7 +90,7 @@ pub(super) async fn allow(context: &Context) -> Outcome {
 }
 
 pub(super) async fn remove(context: &Context) -> Outcome {
-    let EntryChange { who, level, path, until, purpose, reason } = typed_entry(context)?;
+    let EntryChange { who, level, path, until, purpose, reason, .. } = typed_entry(context)?;
     let removal = EntryRemoval { who, level, path, until, purpose, reason, document: context.given("document") };
     change(context, REMOVE_ACCESS.with(&removal), "Removed").await
 }
@@ -103,6 +103,7 @@ fn typed_entry(context: &Context) -> Result<EntryChange, Failure> {
         path: context.param("place").to_owned(),
         until: context.given("until"),
         purpose: context.given("purpose"),
+        offline: context.given("offline"),
         reason: context.given("reason"),
     })
 }

@@ -1,5 +1,6 @@
 //! Access entries in a draft: whether it only takes access away, and whom it concerns.
 
+use keyward_api::offline;
 use keyward_api::team::for_purposes;
 use keyward_cedar::ID_PREFIX;
 use keyward_core::error::Refusal;
@@ -27,6 +28,7 @@ pub(crate) struct Entry {
     list_parents: Option<bool>,
     keep_retention: Option<bool>,
     keep_controls: Option<bool>,
+    offline_seconds: Option<u32>,
     #[serde(default)]
     conditions: Conditions,
 }
@@ -38,7 +40,7 @@ struct Conditions {
     value_purpose: Option<Vec<String>>,
 }
 
-/// Whether the change only removes entries, or ends them earlier.
+/// Whether the change only removes entries, ends them earlier, or shortens their offline copies.
 pub(crate) fn only_narrows(context: &Context<'_>, checked: &CheckedChange) -> Result<bool, Refusal> {
     for (name, edit) in &checked.edits {
         let Some(before) = active(context, checked, name)? else { return Ok(false) };
@@ -128,13 +130,16 @@ impl Entry {
         let actions = self.actions.join(", ").replace("secrets:", "");
         let end = self.conditions.not_after.as_ref().map(|end| format!(" until {end}")).unwrap_or_default();
         let purposes = for_purposes(self.conditions.value_purpose.as_deref().unwrap_or_default());
-        format!("access to {}{purposes}{end}: {actions}", self.resources.join(", "))
+        let offline = offline::for_age(self.offline_seconds.map(offline::age).as_deref());
+        format!("access to {}{purposes}{offline}{end}: {actions}", self.resources.join(", "))
     }
 
-    /// Whether it is `before` with an earlier end.
+    /// Whether it is `before` with an earlier end or a shorter time offline, and with neither of them longer.
     fn shortens(mut self, mut before: Self) -> bool {
-        let ends = self.take_end().zip(before.take_end());
-        self == before && ends.is_some_and(|(new, old)| new < old)
+        let Some((end, old_end)) = self.take_end().zip(before.take_end()) else { return false };
+        let age = self.offline_seconds.take();
+        let old_age = before.offline_seconds.take();
+        self == before && end <= old_end && age <= old_age && (end < old_end || age < old_age)
     }
 
     /// Removes the end and returns it: the latest time if there is none, and `None` if it is invalid.

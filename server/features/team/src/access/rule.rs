@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::offline;
 use keyward_api::team::{Entries, Entry, Level};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::resolve_entity;
@@ -38,6 +39,8 @@ pub(super) struct Rule {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keep_controls: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
+    offline_seconds: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     conditions: Option<Conditions>,
 }
 
@@ -61,6 +64,7 @@ impl Rule {
             list_parents: !target.mount.has_resources(),
             keep_retention: target.actions.contains(&"secrets:write"),
             keep_controls: target.actions.contains(&"secrets:administer"),
+            offline_seconds: None,
             conditions: until.map(|end| Conditions { not_after: Some(end.rfc3339()), ..Conditions::default() }),
         }
     }
@@ -70,6 +74,11 @@ impl Rule {
         if !purposes.is_empty() {
             self.conditions.get_or_insert_default().value_purpose = purposes.to_vec();
         }
+    }
+
+    /// Lets `keyward run` keep a copy of the values for this many seconds.
+    pub(super) const fn permit_offline(&mut self, age_s: Option<u32>) {
+        self.offline_seconds = age_s;
     }
 
     pub(super) fn text(&self) -> Result<String, Refusal> {
@@ -105,6 +114,7 @@ impl Rule {
             expired: end.is_some_and(|end| end <= worker.app.barrier.effective_now()),
             document: document.to_owned(),
             purposes,
+            offline: self.offline_seconds.map(offline::age),
         }))
     }
 
@@ -112,7 +122,11 @@ impl Rule {
     pub(super) fn renewed(&self, worker: &Worker) -> Option<Self> {
         let (id, Level::Write, path) = self.parts()? else { return None };
         let target = Target::of(worker, &path, Level::Write).ok()?;
-        let renewed = Self { conditions: self.conditions.clone(), ..Self::new(id, &target, None) };
+        let renewed = Self {
+            conditions: self.conditions.clone(),
+            offline_seconds: self.offline_seconds,
+            ..Self::new(id, &target, None)
+        };
         (renewed.actions.len() > self.actions.len()).then_some(renewed)
     }
 
@@ -129,7 +143,7 @@ impl Rule {
         text.and_then(Timestamp::parse_rfc3339).unwrap_or(Timestamp::MAX)
     }
 
-    /// This rule, limited by the end and the purposes of `other` too. `None` if they have no purpose in common.
+    /// This rule, limited by the end, the purposes and the offline age of `other` too. `None` if they have no purpose in common.
     pub(super) fn within(&self, other: &Self) -> Option<Self> {
         let mut own = self.conditions.clone().unwrap_or_default();
         let limits = other.conditions.clone().unwrap_or_default();
@@ -145,7 +159,8 @@ impl Rule {
                 return None;
             }
         }
-        Some(Self { conditions: Some(own).filter(|own| *own != Conditions::default()), ..self.clone() })
+        let conditions = Some(own).filter(|own| *own != Conditions::default());
+        Some(Self { conditions, offline_seconds: self.offline_seconds.min(other.offline_seconds), ..self.clone() })
     }
 
     /// The holder, the level and the path; `None` if no entry has such a rule.
