@@ -22,6 +22,12 @@ pub fn stage(name: &str) -> Option<usize> {
     name.split(['-', '_', '.', '/']).find_map(|word| STAGES.iter().position(|stage| stage.eq_ignore_ascii_case(word)))
 }
 
+/// Whether the path `to` is in a later stage than the path `from`, as staging is after dev. No stage follows production.
+pub fn is_later_stage(from: &str, to: &str) -> bool {
+    let [from, to] = [from, to].map(|path| split(path).and_then(|(_, environment, _)| stage(environment)));
+    from.is_some() && from < to && from < stage("prod")
+}
+
 /// The text before the environment of a path, the environment, and the text after it. An environment is a whole part of
 /// the path, or else the end of one, as in `shop-prod`.
 pub fn split(path: &str) -> Option<(&str, &str, &str)> {

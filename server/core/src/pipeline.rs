@@ -1,6 +1,7 @@
 //! The request pipeline: routing, the policy enforcement point (PEP), and the interfaces for handlers.
 
 pub mod author;
+pub mod callers;
 pub mod certificates;
 pub mod context;
 pub mod credential;

@@ -13,6 +13,7 @@
 //! | [`leaked`] | the values that incidents follow |
 //! | `approval` | which changes need a second person |
 //! | `harm` | which changes need `force` |
+//! | `evidence` | who uses a secret, and who could read a copy |
 //! | `external` | the same for mounts of external stores and files |
 //! | `walk`, `traversal`, `fetched`, `known_versions`, `unexamined` | all secrets of either kind of mount, for reports and comparisons |
 //! | [`sweep`], `kept_listings` | the search of all those secrets for a value |
@@ -33,6 +34,7 @@ mod disabled;
 mod edit;
 mod emergency;
 mod erasure;
+mod evidence;
 mod exposed;
 mod external;
 mod fetched;
@@ -74,6 +76,7 @@ pub use self::disabled::DISABLED_VERSIONS;
 pub use self::edit::{EditBase, WantedKey};
 pub use self::emergency::HeldValue;
 pub use self::erasure::ErasurePlan;
+pub use self::evidence::{Audience, Evidence, Period, Usage};
 pub use self::exposed::{ExposedVersion, KeyDigests};
 pub(crate) use self::external::SEND_MAX;
 pub use self::fetched::Fetched;

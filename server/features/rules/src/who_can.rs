@@ -3,9 +3,7 @@
 //!
 //! Tokens, accounts, entities and groups are examined in small batches, so that other requests are served meanwhile.
 
-mod decisions;
-
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
@@ -15,9 +13,9 @@ use keyward_auth::external::issuers;
 use keyward_cedar::{Action, ID_PREFIX, Name, RuleScope};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::rows;
 use keyward_core::identity::token::groups::{TokenGroup, TokenGroups};
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
+use keyward_core::pipeline::callers::{Callers, Decisions};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Directory, Member, Party};
@@ -25,14 +23,10 @@ use keyward_core::pipeline::subject;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::request::input;
-use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
-use keyward_model::Id;
 use keyward_wire::response::ApiResponse;
-use tokio::task::yield_now;
 
-use self::decisions::Decisions;
 use super::explain::{action, check_folder, question, uri};
 use super::{principals, require_read};
 
@@ -40,10 +34,6 @@ use super::{principals, require_read};
 const PAGE: usize = 1000;
 /// Entries on a page if `all` is set. Each page examines the callers of all earlier ones again.
 const LARGE_PAGE: usize = 50_000;
-/// Maximum callers between yields to other tasks.
-const BATCH: usize = 128;
-/// Maximum decisions between yields to other tasks.
-const DECISIONS_PER_YIELD_MAX: usize = 16;
 
 /// The state of one `who-can` query.
 struct Search<'a> {
@@ -59,9 +49,6 @@ struct Search<'a> {
     unattached_policies: BTreeSet<String>,
     /// The rules that allow somebody.
     used_rules: HashSet<Arc<str>>,
-    /// The token of each role whose callers have entities of their own.
-    shared_roles: HashMap<(Id, String), Token>,
-    callers: usize,
     limit: usize,
 }
 
@@ -100,17 +87,16 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusa
         lines: BTreeMap::new(),
         unattached_policies: tables.policies.keys().filter(|name| *name != "response-wrapping").cloned().collect(),
         used_rules: HashSet::new(),
-        shared_roles: HashMap::new(),
-        callers: 0,
         limit,
     };
 
     // Only rules permit break-glass, and only with approvals.
     if action != Action::BreakGlass {
+        let mut callers = Callers::new(worker, &tables, &directory);
         search.tokens().await?;
-        search.accounts().await?;
+        search.accounts(&mut callers).await?;
         search.policies().await?;
-        search.entities().await?;
+        search.entities(&callers).await?;
         search.groups().await?;
     }
 
@@ -136,7 +122,7 @@ impl Search<'_> {
 
         let mut groups = TokenGroups::load(worker).await?;
         while let Some(TokenGroup { sample, is_blocked, keys }) = groups.next().await? {
-            self.pause().await;
+            self.decisions.pause().await;
             if sample.kind != TokenKind::Service || sample.uses < 0 {
                 continue;
             }
@@ -159,7 +145,7 @@ impl Search<'_> {
                 if let Some(row) = token::walk::one(worker, key).await? {
                     self.count(&row.token, 1, is_blocked)?;
                 }
-                self.pause().await;
+                self.decisions.pause().await;
             }
         }
 
@@ -167,35 +153,20 @@ impl Search<'_> {
     }
 
     /// Adds users and roles that could log in, whether or not they have tokens.
-    async fn accounts(&mut self) -> Result<(), Refusal> {
+    async fn accounts(&mut self, callers: &mut Callers<'_>) -> Result<(), Refusal> {
         let worker = self.worker;
         let tables = self.tables;
-        let directory = self.directory;
-        let aliases = directory.members.values().flat_map(|member| &member.aliases);
-        let owners: HashMap<_, _> = aliases.map(|it| ((it.place.mount, it.place.name.as_str()), it.entity)).collect();
-
         for mount in tables.mounts.iter() {
             let Some(accounts) = names::accounts(mount) else { continue };
             for name in (accounts.names)(worker, mount)? {
-                self.pause().await;
+                self.decisions.pause().await;
                 let line = format!("{} {} {name}", subject::auth_mount_name(mount), accounts.noun);
                 if accounts.obstacle.is_none() && self.can_skip(&line).await? {
                     continue;
                 }
 
-                let Some(account) = (accounts.find)(worker, mount, &name)? else { continue };
-                let mut entity = owners.get(&(mount.id, account.alias.as_str())).copied();
-                if entity.is_none() {
-                    // The alias may have another spelling.
-                    entity = rows::entity_at(&mut Applied::of(worker)?, mount.id, &account.alias)?;
-                }
-
-                let mut token = Token { entity, ..subject::login_token(worker, mount, account) };
-                let key = accounts.metadata_key.unwrap_or("username");
-                token.meta.get_or_insert_default().insert(key.to_owned(), name.clone());
-                self.add(&token)?;
-                if accounts.obstacle.is_some() {
-                    self.shared_roles.insert((mount.id, name), token);
+                if let Some(token) = callers.of_account(mount, &accounts, &name)? {
+                    self.add(&token)?;
                 }
             }
         }
@@ -207,41 +178,20 @@ impl Search<'_> {
     async fn policies(&mut self) -> Result<(), Refusal> {
         while let Some(name) = self.unattached_policies.pop_first() {
             self.add(&policy_token(self.worker, name))?;
-            self.pause().await;
+            self.decisions.pause().await;
         }
         Ok(())
     }
 
     /// Adds the entities that have no account of their own, with the role and the groups of their last login.
-    async fn entities(&mut self) -> Result<(), Refusal> {
-        let tables = self.tables;
+    async fn entities(&mut self, callers: &Callers<'_>) -> Result<(), Refusal> {
         let directory = self.directory;
-        let issuers = issuers(self.worker)?;
-        let bare = subject::entity_token(self.worker, None);
-
-        for Member { entity, aliases } in directory.members.values() {
-            let mut needs_no_login = aliases.is_empty();
-            for alias in aliases {
-                let Some(mount) = tables.mounts.by_id(alias.place.mount) else { continue };
-                let accounts = names::accounts(mount);
-                needs_no_login |= accounts.is_none() || issuers.iter().any(|it| it.entity_mount == mount.accessor);
-
-                let Some(accounts) = accounts.filter(|accounts| accounts.obstacle.is_some()) else { continue };
-
-                let role = accounts.metadata_key.and_then(|key| alias.metadata.get(key));
-                let role = role.and_then(|name| self.shared_roles.get(&(mount.id, name.clone())));
-                let mut token = role.unwrap_or(&bare).clone();
-                token.entity = Some(entity.id);
-                token.is_person = token.is_person.or(Some(mount.assumes_person()));
-                token.login = Some(LoginOrigin { mount: mount.id, alias: alias.place.name.clone() });
-                token.meta = Some(alias.metadata.clone());
+        let issuer_mounts: Vec<_> = issuers(self.worker)?.into_iter().map(|issuer| issuer.entity_mount).collect();
+        for member in directory.members.values() {
+            for token in callers.of_member(member, &issuer_mounts) {
                 self.add(&token)?;
             }
-
-            if needs_no_login {
-                self.add(&Token { entity: Some(entity.id), ..bare.clone() })?;
-            }
-            self.pause().await;
+            self.decisions.pause().await;
         }
 
         Ok(())
@@ -265,7 +215,7 @@ impl Search<'_> {
                     self.put(2, entry(format!("group:{}", group.name), None, &decision, None));
                 }
             }
-            self.pause().await;
+            self.decisions.pause().await;
         }
         Ok(())
     }
@@ -280,7 +230,7 @@ impl Search<'_> {
         let directory = self.directory;
         let now = worker.app.barrier.now();
         for rule in rules {
-            self.pause().await;
+            self.decisions.pause().await;
             if rule.forbids || rule.until.is_some_and(|end| end <= now) {
                 continue;
             }
@@ -419,18 +369,9 @@ impl Search<'_> {
                 return Ok(false);
             }
             self.unattached_policies.pop_first();
-            self.pause().await;
+            self.decisions.pause().await;
         }
         Ok(true)
-    }
-
-    /// Yields to other tasks, once there was enough work.
-    async fn pause(&mut self) {
-        self.callers += 1;
-        if self.callers.is_multiple_of(BATCH) || self.decisions.count >= DECISIONS_PER_YIELD_MAX {
-            self.decisions.count = 0;
-            yield_now().await;
-        }
     }
 
     fn into_page(mut self) -> WhoCanPage {

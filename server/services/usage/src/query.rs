@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::callers::Callers;
 use crate::key::{SecretKey, SeenKeys, Version};
-use crate::readers::MissingNode;
+use crate::readers::{Cause, MissingNode};
 
 /// The number of days, before today, for which numbers are kept. Times of last reads are kept without a limit.
 pub const DAYS_KEPT: u16 = 92;
@@ -250,6 +250,13 @@ impl fmt::Debug for Name {
 }
 
 impl Coverage {
+    /// Names the members that count reads and have not given their counts, so that any secret may be in use.
+    pub fn unanswered(&self) -> Option<String> {
+        let silent = self.missing.iter().filter(|node| node.cause != Cause::Disabled);
+        let silent: Vec<_> = silent.map(MissingNode::sentence).collect();
+        (!silent.is_empty()).then(|| silent.join(", and "))
+    }
+
     /// The reasons why reads at or after `since` may be missing, as sentences for a person. Empty if there are none.
     /// A report of numbers must also compare `since` with [`Coverage::days_since`].
     pub fn warnings(&self, since: Timestamp) -> Vec<String> {

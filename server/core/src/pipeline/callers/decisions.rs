@@ -4,20 +4,27 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
 use keyward_cedar::{Attributes, Name, RuleScope};
-use keyward_core::authorization::decision;
-use keyward_core::authorization::decision::assessment::Assessment;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token::{Creator, Exemption, Session, Token};
-use keyward_core::pipeline::names::{Directory, Member};
-use keyward_core::request::access::AccessRequest;
-use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_policy::Policy;
+use tokio::task::yield_now;
+
+use crate::authorization::decision;
+use crate::authorization::decision::assessment::Assessment;
+use crate::error::Refusal;
+use crate::identity::token::{Creator, Exemption, Session, Token};
+use crate::pipeline::names::{Directory, Member};
+use crate::request::access::AccessRequest;
+use crate::runtime::worker::Worker;
 
 /// The most decisions that are kept.
 const CACHED_MAX: usize = 10_000;
+/// Maximum callers between yields to other tasks.
+const CALLERS_PER_YIELD_MAX: usize = 128;
+/// Maximum decisions between yields to other tasks.
+const DECISIONS_PER_YIELD_MAX: usize = 16;
 
-pub(super) struct Decisions<'a> {
+/// The answers to one question, for many callers.
+pub struct Decisions<'a> {
     worker: &'a Worker,
     directory: &'a Directory,
     question: &'a AccessRequest<'a>,
@@ -32,8 +39,10 @@ pub(super) struct Decisions<'a> {
     /// Whether a group has one of those.
     groups_have_templates: bool,
     known: HashMap<Key<'a>, Rc<Assessment>>,
-    /// The number of questions that the evaluator was asked.
-    pub(super) count: usize,
+    /// The number of questions that the evaluator was asked since the last yield.
+    count: usize,
+    /// The number of calls of [`Decisions::pause`].
+    callers: usize,
 }
 
 /// All that a decision depends on.
@@ -63,7 +72,11 @@ struct Caller {
 }
 
 impl<'a> Decisions<'a> {
-    pub(super) fn new(
+    /// `rules` are [those about the question](Worker::rules_about).
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn new(
         worker: &'a Worker,
         directory: &'a Directory,
         question: &'a AccessRequest<'a>,
@@ -105,20 +118,39 @@ impl<'a> Decisions<'a> {
             templated,
             known: HashMap::new(),
             count: 0,
+            callers: 0,
         })
     }
 
-    pub(super) fn names_a_token(&self) -> bool {
+    /// Yields to other tasks, once there was enough work. Call it for each caller.
+    pub async fn pause(&mut self) {
+        self.callers += 1;
+        if self.callers.is_multiple_of(CALLERS_PER_YIELD_MAX) || self.count >= DECISIONS_PER_YIELD_MAX {
+            self.count = 0;
+            yield_now().await;
+        }
+    }
+
+    /// Whether a rule tells tokens apart by their accessors.
+    pub fn names_a_token(&self) -> bool {
         self.names.iter().any(|name| name.starts_with("token:"))
     }
 
-    pub(super) fn of_session(&mut self, session: &Session) -> Result<Assessment, Refusal> {
+    /// The decision for a session, which is not kept.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of_session(&mut self, session: &Session) -> Result<Assessment, Refusal> {
         self.count += 1;
         let now = self.worker.app.barrier.effective_now();
         self.worker.assess(session, self.question, &self.other_routes, Some(&self.attributes), now)
     }
 
-    pub(super) fn of_token(&mut self, token: &Token) -> Result<Rc<Assessment>, Refusal> {
+    /// The decision for the holder of a token.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of_token(&mut self, token: &Token) -> Result<Rc<Assessment>, Refusal> {
         let key = self.key(token);
         if let Some(known) = self.known.get(&key) {
             return Ok(Rc::clone(known));
