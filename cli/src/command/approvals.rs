@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, confirm};
+use crate::shared::confirm::{Force, agree};
 use crate::shared::responses::all_pages;
 use crate::terminal::text::escaped;
 
@@ -94,9 +94,8 @@ pub(crate) struct Settings {
     /// The group whose members approve break-glass requests; empty for none
     #[arg(long, value_name = "GROUP")]
     break_glass_approvers: Option<String>,
-    /// Go on although too few persons could approve
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    force: Force,
 }
 
 /// Runs an `approvals` subcommand.
@@ -119,12 +118,14 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             answer(session, id, "withdrew", &WITHDRAW_REQUEST.at([id], &Answer::default()))
         }
         Command::Enable(settings) => enable(session, settings),
-        Command::Disable => configure(session, &ConfigChange { approvals: Some(0), ..ConfigChange::default() }),
+        Command::Disable => {
+            configure(session, &ConfigChange { approvals: Some(0), ..ConfigChange::default() }, &Force::default())
+        }
         Command::Config(settings) if settings.change() == ConfigChange::default() => {
             let config = config(session)?;
             display::config(&mut session.output, &config)
         }
-        Command::Config(settings) => configure(session, &settings.change()),
+        Command::Config(settings) => configure(session, &settings.change(), &settings.force),
     }
 }
 
@@ -135,7 +136,7 @@ impl Settings {
             require_mfa: self.require_mfa,
             memberships: self.memberships,
             break_glass_approvers: self.break_glass_approvers.clone(),
-            force: self.force,
+            ..ConfigChange::default()
         }
     }
 }
@@ -148,7 +149,7 @@ fn enable(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
         Some(given) => given,
         None => config(session)?.approvals.max(1),
     };
-    configure(session, &ConfigChange { approvals: Some(approvals), ..settings.change() })
+    configure(session, &ConfigChange { approvals: Some(approvals), ..settings.change() }, &settings.force)
 }
 
 fn list(session: &mut Session, all: bool, kind: Option<&str>) -> Result<(), CliError> {
@@ -172,7 +173,7 @@ fn approve(session: &mut Session, Approve { sha256, yes, reason, which }: &Appro
             session.output.hint(&display::text(&request));
             if !yes && request.may_approve {
                 let text = format!("the request above will be approved, as with -sha256={}", request.sha256);
-                confirm(&text, Flag::Yes(false))?;
+                agree(&text, false)?;
             } else if !yes {
                 let why = request.why_not.as_deref().unwrap_or("permission denied");
                 session.output.hint(&format!("error: you cannot approve {id}: {}", escaped(why)));
@@ -217,9 +218,12 @@ fn config(session: &Session) -> Result<Config, CliError> {
     message(&call, &session.client()?.find_encoded(&call.request)?.ok_or_else(unsupported)?)
 }
 
-fn configure(session: &mut Session, change: &ConfigChange) -> Result<(), CliError> {
-    let call = SET_APPROVAL_SETTINGS.with(change);
-    let response = session.client()?.send_encoded(&call.request)?;
+fn configure(session: &mut Session, change: &ConfigChange, force: &Force) -> Result<(), CliError> {
+    let client = session.client()?;
+    let (call, response) = force.send(|force| {
+        let call = SET_APPROVAL_SETTINGS.with(&ConfigChange { force: force.clone(), ..change.clone() });
+        client.send_encoded(&call.request).map(|response| (call, response))
+    })?;
     session.output.warnings(&response.body);
     display::config(&mut session.output, &message(&call, &response)?)
 }

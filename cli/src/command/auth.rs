@@ -145,7 +145,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Disable { path, force } => {
             let path = mount_path(&path)?;
             let client = session.client()?.plain();
-            mount::remove(session, &client, &format!("sys/auth/{path}"), force)?;
+            mount::remove(session, &client, &format!("sys/auth/{path}"), &force)?;
             session.output.print_outcome(
                 &format!("disabled auth/{path}/ (if it was there)"),
                 &format!("Success! Disabled the auth method (if it existed) at: {path}/"),
@@ -169,7 +169,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             let from = format!("auth/{}", mount_path(&from)?);
             let to = format!("auth/{}", mount_path(&to)?);
             let client = session.client()?.plain();
-            mount::relocate(session, &client, &from, &to, force)
+            mount::relocate(session, &client, &from, &to, &force)
         }
         Command::LinkGroup(arguments) => group::run(session, &arguments),
         Command::Test(arguments) => trial::run(session, &arguments),

@@ -121,7 +121,7 @@ fn delete_role(session: &mut Session, client: &Client, arguments: &Removal) -> R
     } else {
         return Err(mount.absent("role", name));
     };
-    let query: &[_] = if force.force && folder == "static-roles" { &[("force", "true")] } else { &[] };
+    let query: &[_] = if force.accepted().is_all() && folder == "static-roles" { &[("force", "true")] } else { &[] };
 
     // A warning replaces the consequence, so it is needed here.
     let client = client.plain().on_warning(None);

@@ -88,7 +88,7 @@ fn status(client: &Client, path: &str) -> Result<RuleStatus, CliError> {
 fn update(
     client: &Client,
     path: &str,
-    force: Force,
+    force: &Force,
     mut edit: impl FnMut(&RuleStatus) -> Result<Option<Vec<Rule>>, CliError>,
 ) -> Result<Changed, CliError> {
     let mut attempts = 1..ATTEMPTS_MAX;
@@ -98,7 +98,7 @@ fn update(
         let version = before.own.as_ref().map_or(0, |own| own.version);
         let response = match edit(&before)? {
             Some(rules) => force.send(|force| {
-                let change = RuleChange { rules: rules.clone(), cas: Some(version), force };
+                let change = RuleChange { rules: rules.clone(), cas: Some(version), force: force.clone() };
                 send(client, &SET_EGRESS_RULES_AT_PATH.at([path], &change))
             }),
             None => send(client, &REMOVE_EGRESS_RULES_AT_PATH.at([path], &RemovalQuery { cas: Some(version) })),

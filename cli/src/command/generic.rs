@@ -26,12 +26,14 @@ pub(crate) struct Read {
 /// Arguments of `write`.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  keyward write auth/userpass/users/ann password=- token_policies=app\n  keyward write -force sys/rotate"
+    after_help = "Examples:\n  keyward write auth/userpass/users/ann password=- token_policies=app\n  keyward write -f sys/rotate"
 )]
 pub(crate) struct Write {
-    /// Write without any data, or in spite of the harm that a refusal has named
-    #[arg(long, short)]
-    force: bool,
+    /// Write without any data; a plain -force without data means the same, and accepts no harm
+    #[arg(short = 'f')]
+    allows_no_data: bool,
+    #[command(flatten)]
+    force: Force,
     /// The path below /v1/
     path: String,
     /// `name=value`, `name=@file`, `name=-` (standard input), `@file.json`, or `-`
@@ -99,13 +101,14 @@ pub(crate) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
 /// `write`.
 ///
 /// # Errors
-/// The request fails, or there is neither data nor `-force`.
+/// The request fails, or there is neither data nor `-f`.
 pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliError> {
-    if arguments.data.is_empty() && !arguments.force {
-        return Err(CliError::Usage(
-            "there is no data to write: give `name=value`, or -force to write without any".into(),
-        ));
+    let lacks_data = arguments.data.is_empty() && !arguments.allows_no_data;
+    if lacks_data && arguments.force.accepted().is_none() {
+        return Err(CliError::Usage("there is no data to write: give `name=value`, or -f to write without any".into()));
     }
+    // In Vault, `-force` is the long spelling of `-f`, and whoever types it for that reason has accepted no harm.
+    let force = if lacks_data { arguments.force.without_first_plain() } else { arguments.force.clone() };
 
     let path = trim(&arguments.path);
     let mut given = input::members_with_pem(&arguments.data, &mut || pem::expects_pem(session, path))?;
@@ -132,7 +135,6 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     }
 
     let body = Value::Object(given.members);
-    let force = Force { force: arguments.force };
     let response = force.send_guarded(&session.output, &client, |client| client.put(path, &body))?;
     if response.body.is_null() {
         return session.output.print_outcome(&format!("wrote to {path}"), &vault_words::written(path));

@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use keyward_api::Hidden;
 use keyward_api::error::{Code, Warning};
 use keyward_api::incidents::{self as api, Action, ID_PREFIX, Incident, IncidentQuery, ItemState, RowKind};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::route::Call;
 use keyward_api::routes::incidents as routes;
 use keyward_model::text::pasted;
@@ -20,7 +21,7 @@ use keyward_sdk::Client;
 use self::describe::Detail;
 use super::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, confirm};
+use crate::shared::confirm::{Force, agree};
 use crate::shared::flags::id_with;
 use crate::shared::responses::all_pages;
 use crate::shared::{checklist, peers, secret};
@@ -111,10 +112,10 @@ pub(crate) enum Command {
         target: Target,
     },
     /// Close an incident that has no open row, and disable the older versions with its credentials; its block stays
+    #[command(mut_arg("force", |flag| flag.requires("reason").help("Accept all open rows, with the reason")))]
     Close {
-        /// Accept all open rows, with the reason
-        #[arg(long, requires = "reason")]
-        force: bool,
+        #[command(flatten)]
+        force: Force,
         /// A row that no longer works, by its id or as `PATH#KEY`; can be repeated
         #[arg(long, value_name = "ROW")]
         revoked: Vec<String>,
@@ -189,8 +190,10 @@ struct Common {
     #[arg(long)]
     yes: bool,
     /// Go ahead even if that blocks you or the last administrator
-    #[arg(long, visible_alias = "force")]
+    #[arg(long)]
     allow_lockout: bool,
+    #[command(flatten)]
+    force: Force,
     /// End nothing, so that `incident lift` can undo the block
     #[arg(long, conflicts_with = "end")]
     block_only: bool,
@@ -279,8 +282,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::Close { force, revoked, reason, target } => {
             warn_of_clock(session)?;
-            let body = api::Closing { force: *force, revoked: revoked.clone(), reason: reason.clone() };
-            step(session, &routes::CLOSE_INCIDENT.at([&target.id], &body)).map(drop)
+            force.send_once(|force| {
+                let body = api::Closing { force: force.clone(), revoked: revoked.clone(), reason: reason.clone() };
+                step(session, &routes::CLOSE_INCIDENT.at([&target.id], &body)).map(drop)
+            })
         }
     }
 }
@@ -324,7 +329,7 @@ impl Common {
         api::Open {
             since: self.since.clone(),
             reason: self.reason.clone(),
-            allow_lockout: self.allow_lockout,
+            allow_lockout: self.allow_lockout || self.force.accepted().covers(HarmKind::LocksOut),
             block_only: self.block_only,
             keep: self.keep.clone(),
             end: self.end.clone(),
@@ -343,11 +348,11 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
         }
 
         describe::lines(&plan, Detail::Short).iter().for_each(|line| session.output.hint(line));
-        if !plan.lockouts.is_empty() {
-            confirm(&plan.lockouts.join("\n"), Flag::Force(common.allow_lockout))?;
+        if !plan.lockouts.is_empty() && !common.allow_lockout {
+            common.force.confirm(plan.lockouts.iter().map(|text| Finding::new(HarmKind::LocksOut, text)).collect())?;
             request.allow_lockout = true;
         }
-        confirm("the plan above will be carried out", Flag::Yes(false))?;
+        agree("the plan above will be carried out", false)?;
     }
 
     let incident = send_open(session, &client, &routes::OPEN_INCIDENT.with(&request))?;

@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use keyward_api::migration::{
     EngineSettings, MigrationRequest, MigrationResult, MigrationState as State, MigrationStatus, MigrationStep as Step,
 };
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::engines::{GET_MIGRATION, START_MIGRATION_STEP};
 use keyward_model::text::printable;
 use keyward_sdk::Client;
@@ -82,14 +83,15 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Plan(of) => return plan(session, &client, trim(&of.mount)),
         Command::Copy(of) => (Step::Copy, &of.mount, Force::default()),
         Command::Verify(of) => (Step::Verify, &of.mount, Force::default()),
-        Command::Switch { back, mount, force } => (if *back { Step::Back } else { Step::Switch }, mount, *force),
+        Command::Switch { back, mount, force } => (if *back { Step::Back } else { Step::Switch }, mount, force.clone()),
         Command::Cancel(of) => (Step::Cancel, &of.mount, Force::default()),
-        Command::Finish { mount, force } => (Step::Finish, mount, *force),
+        Command::Finish { mount, force } => (Step::Finish, mount, force.clone()),
     };
 
     let mount = trim(mount);
-    let start = |force| client.call(&START_MIGRATION_STEP.at([mount], &MigrationRequest { step, force }));
-    let begun = force.send(start)?;
+    let begun = force.send(|force| {
+        client.call(&START_MIGRATION_STEP.at([mount], &MigrationRequest { step, force: force.clone() }))
+    })?;
     let mut state = follow(session, &client, mount)?;
     // Before the switch, only the response that starts the step has the store's settings.
     if let (Step::Verify, MigrationResult::Status(begun)) = (step, begun) {
@@ -212,7 +214,7 @@ fn size(bytes: u64) -> String {
 }
 
 fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliError> {
-    let request = MigrationRequest { step: Step::Plan, force: false };
+    let request = MigrationRequest { step: Step::Plan, force: Accepted::NONE };
     let MigrationResult::Plan(plan) = client.call(&START_MIGRATION_STEP.at([mount], &request))? else {
         return Err(CliError::Unexpected("it is not the plan of a migration".into()));
     };

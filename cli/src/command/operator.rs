@@ -41,6 +41,7 @@ use keyward_api::seals::KeyStatus;
 
 use super::Session;
 use crate::error::CliError;
+use crate::shared::confirm::Force;
 use crate::shared::first_keys;
 use crate::shared::responses::read_data;
 use crate::terminal::cells::cell_of;
@@ -85,9 +86,8 @@ pub(crate) enum Command {
     Remove {
         /// The member's ID or name, as shown by `keyward operator members`
         id: String,
-        /// Remove the node even if too few other nodes are reachable to keep a quorum
-        #[arg(long)]
-        force: bool,
+        #[command(flatten)]
+        force: Force,
     },
     /// Promote a learner to voter without waiting for it to stabilise
     Promote {
@@ -116,9 +116,8 @@ pub(crate) enum Command {
     Rehearse(rehearse::Rehearse),
     /// End the pause after a restore, recovery, move or import, so that the cluster calls external systems again
     Resume {
-        /// Resume although the original cluster seems to be running
-        #[arg(long)]
-        force: bool,
+        #[command(flatten)]
+        force: Force,
     },
     /// Show where the destroyed versions of a secret can still be recovered, and when the last copy expires
     Erasure(erasure::Erasure),
@@ -176,7 +175,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::JoinToken(arguments) => cluster::join_token(session, arguments),
         Command::Members => cluster::members(session),
         Command::Raft(command) => raft::run(session, command),
-        Command::Remove { id, force } => cluster::remove(session, id.trim(), *force),
+        Command::Remove { id, force } => cluster::remove(session, id.trim(), force),
         Command::Promote { id } => cluster::promote(session, id.trim()),
         Command::StepDown => cluster::step_down(session),
         Command::RotateCa => cluster::rotate_ca(session),
@@ -187,7 +186,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Rehearse(arguments) => rehearse::run(session, arguments),
         Command::Restore(arguments) => restore::run(session, arguments),
         Command::Erasure(arguments) => erasure::run(session, arguments),
-        Command::Resume { force } => restore::resume(session, *force),
+        Command::Resume { force } => restore::resume(session, force),
     }
 }
 

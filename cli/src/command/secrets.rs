@@ -157,14 +157,14 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         }
         Command::Disable { path, force } => {
             let path = trim(&path);
-            mount::remove(session, &client, &format!("sys/mounts/{path}"), force)?;
+            mount::remove(session, &client, &format!("sys/mounts/{path}"), &force)?;
             session.output.print_outcome(
                 &format!("disabled {path}/ (if it was mounted)"),
                 &format!("Success! Disabled the secrets engine (if it existed) at: {path}/"),
             )
         }
         Command::Move { from, to, force } => {
-            mount::relocate(session, &client, trim(&from), trim(&to), force)?;
+            mount::relocate(session, &client, trim(&from), trim(&to), &force)?;
             warn_of_name(session, trim(&to));
             Ok(())
         }

@@ -343,9 +343,12 @@ fn is_own_flag_of_ssh(root: &clap::Command, argument: &str) -> bool {
     is_known || has_our_form || ["h", "help", "ns", "mount-point"].contains(&name)
 }
 
-/// The long names of the flags without a value, or of those with one, in a command and below it.
+/// The long names of the flags without a value, or of those with one, in a command and below it. `-force` counts as
+/// without, because its list is optional.
 fn flags(command: &clap::Command, are_switches: bool) -> BTreeSet<&str> {
-    let is_wanted = |flag: &&clap::Arg| matches!(flag.get_action(), clap::ArgAction::SetTrue) == are_switches;
+    let is_switch =
+        |flag: &clap::Arg| matches!(flag.get_action(), clap::ArgAction::SetTrue) || flag.get_long() == Some("force");
+    let is_wanted = |flag: &&clap::Arg| is_switch(flag) == are_switches;
     let own = command.get_arguments().filter(is_wanted).filter_map(clap::Arg::get_long);
     let mut names: BTreeSet<_> = own.collect();
     for inner in command.get_subcommands() {
@@ -395,6 +398,7 @@ mod tests {
         }
         assert_eq!(normal("k set -replace=true @f"), "k set --replace @f");
         assert_eq!(normal("k migrate open -replace=1"), "k migrate open --replace=1");
+        assert_eq!(normal("k unset -force=false -force=1 -force=drops A"), "k unset --force --force=drops A");
     }
 
     #[test]
@@ -493,6 +497,8 @@ mod tests {
             "audit prove -extends=earlier -out=later",
             "tenant create shop -rate-max=100 -custom-metadata=a=b -wrap-ttl=1h",
             "tenant delete shop/ -yes -force -wait=1m",
+            "secrets disable -force=in-use,erases -force=drops kv",
+            "secrets disable -force kv",
             "path-help sys/mounts",
             "operator raft list-peers",
             "policy fmt app.hcl",

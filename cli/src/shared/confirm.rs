@@ -93,8 +93,7 @@ impl Force {
         } else if given.is_all() {
             print("forced", open.iter().map(describe));
         } else {
-            let text = open.iter().map(describe).collect::<Vec<_>>().join("\n");
-            ask(&text, "Do it anyway?", &format!("to do it anyway, add {}", flag(&given, &open)))?;
+            ask(&list(&open), "Do it anyway?", &format!("to do it anyway, add {}", flag(&given, &open)))?;
         }
 
         let mut settled = self.settled();
@@ -110,9 +109,41 @@ impl Force {
     /// As `request` and [`Force::confirm`].
     pub(crate) fn send<T, E: Into<CliError>>(
         &self,
-        mut request: impl FnMut(&Accepted) -> Result<T, E>,
+        request: impl FnMut(&Accepted) -> Result<T, E>,
     ) -> Result<T, CliError> {
-        // With a plain `-force`, the first request is not forced, because only a refusal tells what is overridden.
+        // A node of the previous release refuses some harm without the code for it.
+        let is_rejected = |error: &CliError| matches!(error, CliError::Refused(Refusal { status: 400 | 409, .. }));
+        self.exchange(request, |error| is_rejected(error) || may_lack_evidence(error))
+    }
+
+    /// Sends one request with the flag as it was given, and asks nothing. It is for a step whose harm is accepted only
+    /// with `-reason`.
+    ///
+    /// # Errors
+    /// As `request`.
+    pub(crate) fn send_once<T, E: Into<CliError>>(
+        &self,
+        request: impl FnOnce(&Accepted) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        let given = self.given();
+        request(&given).map_err(|error| {
+            let error = error.into();
+            let findings = findings_of(&error);
+            if findings.is_empty() {
+                return error;
+            }
+            let advice = format!("to do it anyway, add {} -reason=TEXT", flag(&given, &findings));
+            CliError::Absent(indented(&list(&findings)), Some(advice))
+        })
+    }
+
+    /// With a plain `-force`, the first request is not forced, because only a refusal tells what is overridden. The forced
+    /// one follows if there are findings, or if the error `may_yield`, which it must only do if nothing was written.
+    fn exchange<T, E: Into<CliError>>(
+        &self,
+        mut request: impl FnMut(&Accepted) -> Result<T, E>,
+        may_yield: impl Fn(&CliError) -> bool,
+    ) -> Result<T, CliError> {
         let is_plain = self.given().is_all();
         let mut accepted =
             if is_plain && !input::is_dry_run() { self.settled().of_server.clone() } else { self.accepted() };
@@ -128,7 +159,7 @@ impl Force {
 
             let mut findings = findings_of(&error);
             findings.retain(|finding| !accepted.accepts(finding));
-            if findings.is_empty() && !(is_plain && may_lack_evidence(&error)) {
+            if findings.is_empty() && !(is_plain && may_yield(&error)) {
                 return Err(error);
             }
             accepted.add_shown(&findings);
@@ -183,7 +214,7 @@ impl Force {
         if output.has_vault_words() {
             return request(client).map_err(Into::into);
         }
-        self.send(|accepted| request(&guard(output, client, accepted)))
+        self.exchange(|accepted| request(&guard(output, client, accepted)), may_lack_evidence)
     }
 
     fn given(&self) -> Accepted {
@@ -234,6 +265,10 @@ fn flag(given: &Accepted, findings: &[Finding]) -> String {
     let mut needed = Accepted::kinds(findings.iter().map(|finding| finding.kind));
     needed.add(given);
     if needed.is_all() { "-force".to_owned() } else { format!("-force={needed}") }
+}
+
+fn list(findings: &[Finding]) -> String {
+    findings.iter().map(describe).collect::<Vec<_>>().join("\n")
 }
 
 fn describe(finding: &Finding) -> String {

@@ -71,9 +71,9 @@ impl NewKeys {
     ///
     /// # Errors
     /// The request fails, or the output cannot be written.
-    pub(crate) fn make_and_show(session: &mut Session, force: Force) -> Result<Self, CliError> {
+    pub(crate) fn make_and_show(session: &mut Session, force: &Force) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
-        let (init_request, response) = make_keys(session, &client, &Init { force, ..Init::default() })?;
+        let (init_request, response) = make_keys(session, &client, &Init { force: force.clone(), ..Init::default() })?;
         let made: InitKeys = response.parse()?;
         let lost = |error| keys_not_printed_error(&init_request, error);
         if session.output.format() == Format::Table {

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The request fails, or the mount is in use.
-pub(crate) fn remove(session: &mut Session, client: &Client, path: &str, force: Force) -> Result<(), CliError> {
+pub(crate) fn remove(session: &mut Session, client: &Client, path: &str, force: &Force) -> Result<(), CliError> {
     let response = force.send_guarded(&session.output, client, |client| client.delete(path, &[]))?;
     if let Some(response) = response {
         session.output.warnings(&response.body);
@@ -39,7 +39,7 @@ pub(crate) fn relocate(
     client: &Client,
     from: &str,
     to: &str,
-    force: Force,
+    force: &Force,
 ) -> Result<(), CliError> {
     let body = json!({"from": from, "to": to});
     let reply = force.send_guarded(&session.output, client, |client| client.post("sys/remount", &body))?;

@@ -58,7 +58,7 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
     let flags = flags.load(client)?;
     let path = resolve(client, &name.name)?;
     let mut touched = Vec::new();
-    let Changed { before, after } = update(client, &path, arguments.force, |status| {
+    let Changed { before, after } = update(client, &path, &arguments.force, |status| {
         let mut rules = if *overwrite && from_file.is_some() { Vec::new() } else { own_rules(status).to_vec() };
         touched = add_all(&mut rules, from_file.as_deref().unwrap_or_default());
         for url in &urls {

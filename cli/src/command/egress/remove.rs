@@ -30,15 +30,15 @@ pub(crate) struct Arguments {
 
 pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments) -> Result<(), CliError> {
     let path = resolve(client, &arguments.name.name)?;
-    let Changed { before, after } = match update(client, &path, Force::default(), |status| remaining(status, arguments))
-    {
-        // While the remote decision point is down, the rules cannot be read but can be emptied.
-        Err(CliError::Refused(refusal)) if arguments.all && refusal.status == 503 => {
-            let after = send(client, &SET_EGRESS_RULES_AT_PATH.at([&path], &RuleChange::default()))?;
-            Changed { before: after.clone(), after }
-        }
-        changed => changed?,
-    };
+    let Changed { before, after } =
+        match update(client, &path, &Force::default(), |status| remaining(status, arguments)) {
+            // While the remote decision point is down, the rules cannot be read but can be emptied.
+            Err(CliError::Refused(refusal)) if arguments.all && refusal.status == 503 => {
+                let after = send(client, &SET_EGRESS_RULES_AT_PATH.at([&path], &RuleChange::default()))?;
+                Changed { before: after.clone(), after }
+            }
+            changed => changed?,
+        };
 
     let removed = own_rules(&before).iter().filter(|rule| !own_rules(&after).contains(rule));
     let mut lines: Vec<_> =

@@ -84,7 +84,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     let started = Instant::now();
     let mut done = planned.again();
     // The keys are printed before the import, which may fail.
-    let new_keys = if is_uninitialized { Some(NewKeys::make_and_show(session, open.force)?) } else { None };
+    let new_keys = if is_uninitialized { Some(NewKeys::make_and_show(session, &open.force)?) } else { None };
     let result = (|| {
         if let Some(keys) = &new_keys {
             import.connect(session.client_with(Some(keys.unseal()?))?.plain());

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::cluster::{self as api, JoinTokenRequest, MemberChange};
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::cluster::{
     CREATE_JOIN_TOKEN, LIST_CLUSTER_MEMBERS, PROMOTE_CLUSTER_MEMBER, REMOVE_CLUSTER_MEMBER, ROTATE_NODE_CA,
 };
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::confirm::Force;
 use crate::shared::nodes::{HEADERS, rows, warn_of_problems};
 use crate::shared::release;
 use crate::shared::{responses, seal_status};
@@ -122,9 +124,11 @@ pub(super) fn read_members(client: &Client) -> Result<(api::Members, Value), Cli
 ///
 /// # Errors
 /// The request fails, or there is no such member.
-pub(crate) fn remove(session: &mut Session, id: &str, force: bool) -> Result<(), CliError> {
+pub(crate) fn remove(session: &mut Session, id: &str, force: &Force) -> Result<(), CliError> {
     let client = session.client()?;
-    client.find(&REMOVE_CLUSTER_MEMBER.at([id], &MemberChange { force }))?.ok_or_else(|| absent(id))?;
+    force
+        .send(|force| client.find(&REMOVE_CLUSTER_MEMBER.at([id], &MemberChange { force: force.clone() })))?
+        .ok_or_else(|| absent(id))?;
 
     session.output.print_status(&format!(
         "removed {id}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
@@ -141,7 +145,7 @@ pub(crate) fn remove(session: &mut Session, id: &str, force: bool) -> Result<(),
 /// # Errors
 /// The request fails, or there is no such member.
 pub(crate) fn promote(session: &mut Session, id: &str) -> Result<(), CliError> {
-    let call = PROMOTE_CLUSTER_MEMBER.at([id], &MemberChange { force: false });
+    let call = PROMOTE_CLUSTER_MEMBER.at([id], &MemberChange { force: Accepted::NONE });
     session.client()?.find(&call)?.ok_or_else(|| absent(id))?;
     session.output.print_status(&format!("{id} votes"))
 }

@@ -37,7 +37,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
             name_old_mounts(&mut session.output, &client);
         }
 
-        arguments.force.send(|force| client.call(&UPGRADE_FORMAT.with(&UpgradeRequest { force })))?;
+        arguments.force.send(|force| client.call(&UPGRADE_FORMAT.with(&UpgradeRequest { force: force.clone() })))?;
         return session.output.print_status("the newest format is in use: no node can go back to an older release");
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::status::LeaderStatus;
 use keyward_model::{OsEntropy, SystemClock, Timestamp};
 use keyward_node::config::Location;
@@ -20,7 +21,7 @@ use serde_json::{Value, json};
 use self::backups::Comparison;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, confirm};
+use crate::shared::confirm::{Force, agree};
 use crate::shared::{config, user};
 
 /// The timeout for probing another node's API or node port.
@@ -47,9 +48,8 @@ pub(crate) struct Recover {
     /// Members that you know to be stopped, although they cannot be asked or a proxy has their port; all other checks still apply
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     stopped: Vec<String>,
-    /// Recover even if the reachable members could continue without a recovery, or they or the backups have more
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    force: Force,
 }
 
 /// The result of probing another member.
@@ -93,29 +93,23 @@ pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliE
     let is_working = others.iter().any(|(_, seen)| *seen == ProbeResult::HasLeader);
     let of_backups = if is_working { None } else { restore_advice(&backups) };
 
-    // Both are named, so that --force for one reason does not hide the other.
-    let objections = objection(&stopped, &others, &arguments.stopped).into_iter().chain(of_backups);
-    let objection = objections.reduce(|first, second| format!("{first}\n{second}"));
+    let of_members = objection(&stopped, &others, &arguments.stopped).map(|text| Finding::new(HarmKind::Mistake, text));
+    let of_backups = of_backups.map(|text| Finding::new(HarmKind::Erases, text));
+    let findings: Vec<_> = of_members.into_iter().chain(of_backups).collect();
     if !is_working && let Some(warning) = uncompared_warning(&backups) {
         session.output.hint(&format!("\n{warning}"));
     }
     if arguments.check {
-        objection.iter().for_each(|objection| session.output.hint(&format!("\n{objection}")));
+        findings.iter().for_each(|finding| session.output.hint(&format!("\n{finding}")));
         return Ok(());
     }
-    match objection {
-        Some(objection) if !arguments.force => {
-            return Err(CliError::Usage(format!("{objection}\nto recover anyway, pass --force")));
-        }
-        Some(objection) => session.output.hint(&format!("\n{objection}\ncontinuing anyway because of --force")),
-        None => {}
-    }
+    arguments.force.confirm(findings)?;
 
     // Unread backups are no objection: their destination may have been lost with the voters.
     let is_compared = backups.iter().all(|backup| backup.error.is_none());
     let risk = if is_compared { "" } else { ", although the backups may have more" };
     let last = stopped.remains().last.map_or(0, |last| last.index);
-    confirm(&format!("this node will continue alone from entry {last}{risk}"), Flag::Yes(arguments.yes))?;
+    agree(&format!("this node will continue alone from entry {last}{risk}"), arguments.yes)?;
     let recovery = stopped.recover(&SystemClock, &OsEntropy).map_err(CliError::server)?;
     session.output.print_status(&format!(
         "This node is the only member from entry {last} on; it is in its audit trail.\n\

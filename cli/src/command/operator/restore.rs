@@ -10,6 +10,7 @@ use std::time::Instant;
 use clap::Args;
 use keyward_api::Hidden;
 use keyward_api::backup::PasswordCheck;
+use keyward_api::outcome::Accepted;
 use keyward_api::restore::{BackupManifest, RestoreQuery, Restored, ResumeRequest};
 use keyward_api::routes::backups::{CHECK_RESTORE, RESTORE_CLUSTER, RESUME_CLUSTER};
 use keyward_api::routes::engines::CHECK_DATABASE_PASSWORDS;
@@ -173,7 +174,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         return session.output.print_result(&document, &format!("{destroyed}\n\n{DRY_RUN}"));
     }
 
-    let upload = |force: bool| {
+    let upload = |force: &Accepted| {
         let call = RESTORE_CLUSTER.upload_with(&RestoreQuery {
             revoke_tokens: arguments.revoke_tokens,
             unseal_later: arguments.unseal_later,
@@ -181,7 +182,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
             changes: history.is_some(),
             until: history.as_ref().and_then(|history| history.until.clone()),
             apply_revocations: history.as_ref().and_then(|history| history.apply_revocations),
-            force,
+            force: force.clone(),
             dry_run: arguments.dry_run,
         });
         destructions::upload(&client, &call.request, &lists, file, &keys).map(|response| (call, response))
@@ -248,9 +249,14 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 ///
 /// # Errors
 /// The request fails.
-pub(crate) fn resume(session: &mut Session, force: bool) -> Result<(), CliError> {
-    let call = RESUME_CLUSTER.with(&ResumeRequest { check_original: !force });
-    let (resumed, data) = responses::call_with_data(&session.client()?.plain(), &call)?;
+pub(crate) fn resume(session: &mut Session, force: &Force) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    let (resumed, data) = force.send(|force| {
+        // To skip the check is the only way in which a node of the previous release accepts its result.
+        let check_original = !force.is_all();
+        let force = if check_original { force.clone() } else { Accepted::NONE };
+        responses::call_with_data(&client, &RESUME_CLUSTER.with(&ResumeRequest { check_original, force }))
+    })?;
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     session.output.print_result(&data, text)?;
 

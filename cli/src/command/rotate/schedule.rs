@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use keyward_api::Nullable;
 use keyward_api::directory::short_name;
+use keyward_api::outcome::Accepted;
 use keyward_api::rotations::{Generator, Hooks};
 use keyward_api::routes::rotations as routes;
 use keyward_api::schedules::{CanaryChange, Period, Schedule, ScheduleAddress, ScheduleQuery, ScheduleRequest};
@@ -204,7 +205,7 @@ impl Name {
 }
 
 impl Set {
-    fn request(&self, uri: &str, force: bool) -> ScheduleRequest {
+    fn request(&self, uri: &str, force: &Accepted) -> ScheduleRequest {
         let alphabet = self.alphabet.as_deref().and_then(|name| serde_json::from_value(name.into()).ok());
         let generator = Generator { kind: None, length: self.length, alphabet, policy: self.policy.clone() };
         let hooks = Hooks { apply: self.apply_hook.clone(), revoke: self.revoke_hook.clone() };
@@ -220,7 +221,7 @@ impl Set {
         ScheduleRequest {
             uri: uri.to_owned(),
             merge: !self.overwrite,
-            force,
+            force: force.clone(),
             interval: self.interval.clone(),
             cron: self.cron.clone(),
             window: self.window.clone(),

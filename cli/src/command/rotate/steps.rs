@@ -1,6 +1,7 @@
 //! The steps of a rotation that has started: `canary`, `report`, `promote`, `rollback`, `complete` and `abort`.
 
 use clap::Args;
+use keyward_api::outcome::Accepted;
 use keyward_api::rotations::{self, CanaryStep, FinalStep, ReportStep, Rotation, RotationStep, State, Step, Usage};
 use keyward_api::route::Call;
 use keyward_api::routes::rotations as routes;
@@ -9,7 +10,11 @@ use super::wait::{self, Goal, Wait};
 use super::{Answer, Name, Target, describe, seconds};
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::confirm::Force;
 use crate::shared::deadline::Deadline;
+
+const FORCE_HELP: &str = "With `in-use`, end the value despite the overlap and its remaining users; without a list, also \
+                          give up a revocation that keeps failing; needs -reason";
 
 /// The conditions of a canary.
 #[derive(Args)]
@@ -63,12 +68,12 @@ pub(crate) struct Promote {
 
 /// Arguments of the steps that end a rotation.
 #[derive(Args)]
+#[command(mut_arg("force", |flag| flag.requires("reason").help(FORCE_HELP)))]
 pub(crate) struct End {
     #[command(flatten)]
     name: Name,
-    /// End the value despite the overlap and its remaining users, or give up a revocation that keeps failing; needs -reason
-    #[arg(long, requires = "reason")]
-    force: bool,
+    #[command(flatten)]
+    force: Force,
     #[command(flatten)]
     wait: Wait,
 }
@@ -95,12 +100,14 @@ pub(super) fn promote(session: &mut Session, arguments: &Promote) -> Result<(), 
 pub(super) fn end(session: &mut Session, step: Step, arguments: &End) -> Result<(), CliError> {
     let End { name, force, wait } = arguments;
     let (route, goal) = match step {
-        Step::Complete if !force => return complete_when_unused(session, name, wait),
+        Step::Complete if force.accepted().is_none() => return complete_when_unused(session, name, wait),
         Step::Complete => (routes::COMPLETE_ROTATION, Goal::Completed),
         Step::Rollback => (routes::ROLL_BACK_ROTATION, Goal::RolledBack),
         _ => (routes::ABORT_ROTATION, Goal::Aborted),
     };
-    take(session, name, goal, wait, &|target| route.at([target.id()], &final_request(target, wait, *force)))
+    force.send_once(|force| {
+        take(session, name, goal, wait, &|target| route.at([target.id()], &final_request(target, wait, force)))
+    })
 }
 
 /// `rotate report`.
@@ -139,9 +146,9 @@ fn request(target: &Target, wait: &Wait) -> RotationStep {
     RotationStep { uri, path, reason: wait.reason.clone(), purpose: wait.purpose.clone() }
 }
 
-fn final_request(target: &Target, wait: &Wait, force: bool) -> FinalStep {
+fn final_request(target: &Target, wait: &Wait, force: &Accepted) -> FinalStep {
     let RotationStep { uri, path, reason, purpose } = request(target, wait);
-    FinalStep { uri, path, reason, purpose, force }
+    FinalStep { uri, path, reason, purpose, force: force.clone() }
 }
 
 /// The server refuses to complete during the overlap, and while the old version may be in use. With `-wait` this
@@ -152,7 +159,7 @@ fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Resu
     let mut target = name.begun(session)?;
     let deadline = Deadline::after(wait.seconds.unwrap_or(0).into());
     loop {
-        let call = routes::COMPLETE_ROTATION.at([target.id()], &final_request(&target, wait, false));
+        let call = routes::COMPLETE_ROTATION.at([target.id()], &final_request(&target, wait, &Accepted::NONE));
         let refusal = match Answer::call(&client, &call) {
             Ok(answer) => return wait::finish(session, &client, answer, Goal::Completed, wait),
             Err(CliError::Refused(refusal)) if refusal.status == 409 => CliError::Refused(refusal),
@@ -195,7 +202,7 @@ fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Resu
 
 fn not_completed(rotation: &Rotation) -> CliError {
     let mut hints = describe::obstacles(rotation);
-    hints.push("to wait: -wait=DURATION; to retire it anyway: -force -reason=TEXT".to_owned());
+    hints.push("to wait: -wait=DURATION; to retire it anyway: -force=in-use -reason=TEXT".to_owned());
     let message = format!("version {} may still be in use; the rotation is not completed", rotation.from_version);
     CliError::Absent(message, Some(hints.join("\n")))
 }

@@ -1,6 +1,7 @@
 //! `tenant delete`. Only a tenant that is gone gives exit code 0.
 
 use clap::Args;
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::tenants::DELETE_TENANT;
 use keyward_api::tenants::TenantDeletion;
 use keyward_model::text::printable;
@@ -9,22 +10,22 @@ use keyward_sdk::{Client, Error};
 use super::Name;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, Force, confirm};
+use crate::shared::confirm::{Force, agree};
 use crate::shared::deadline::{Deadline, NOT_DONE};
 use crate::shared::flags;
 use crate::shared::responses::seal_status;
 
 /// Arguments of `tenant delete`.
 #[derive(Args)]
+#[command(after_help = "A plain -force also drops leases that cannot be revoked; their database accounts then stay.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     name: Name,
     /// Do not ask
     #[arg(long)]
     yes: bool,
-    /// Delete it although it is in use, and drop leases that cannot be revoked; their database accounts then stay
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    force: Force,
     /// How long to wait; the server continues after that, and the exit code is 3
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds, default_value = "10m")]
     wait: u64,
@@ -46,11 +47,14 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
         let tenant = named.read(client)?.message;
         let loss =
             format!("the tenant {name} will be destroyed with its {} secrets and its keys", tenant.usage.secrets);
-        confirm(&loss, Flag::Yes(*yes))?;
+        agree(&loss, *yes)?;
     }
 
-    let deleted = Force { force: *force }
-        .send(|force| client.plain().find(&DELETE_TENANT.at([name], &TenantDeletion { force })))?;
+    let delete =
+        |force: &Accepted| client.plain().find(&DELETE_TENANT.at([name], &TenantDeletion { force: force.clone() }));
+    // A plain `-force` also drops leases, so it must reach the server even if nothing is refused.
+    let accepted = force.accepted();
+    let deleted = if accepted.is_all() { delete(&accepted)? } else { force.send(delete)? };
     let id = deleted.ok_or_else(|| named.absent())?.id;
     let deadline = Deadline::after(*wait);
     let mut reported = None;

@@ -54,7 +54,7 @@ pub(super) fn encrypt(session: &mut Session, arguments: &Encrypt) -> Result<(), 
     let associated_data = associated_data.as_deref().map(source::parameter).transpose()?;
     let plaintext = Source::open(file, "plaintext")?.base64(USE_A_DATA_KEY)?;
     if plaintext.is_empty() {
-        arguments.force.confirm(source::EMPTY)?;
+        arguments.force.confirm(vec![source::empty_input()])?;
     }
 
     let key = key.locate(destination.client(session)?)?;

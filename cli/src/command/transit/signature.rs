@@ -13,7 +13,7 @@ use sha2::Digest;
 
 use super::destination::{self, Destination};
 use super::key::{Key, KeyName};
-use super::source::{EMPTY, PREFIX, Source};
+use super::source::{PREFIX, Source, empty_input};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
@@ -90,7 +90,7 @@ enum Hash {
 pub(super) fn sign(session: &mut Session, arguments: &Sign) -> Result<(), CliError> {
     let Sign { message, key_version, destination, force } = arguments;
     let key = message.key.locate(destination.client(session)?)?;
-    let response = message.send(session, &key, "sign", json!({ "key_version": key_version }), *force)?;
+    let response = message.send(session, &key, "sign", json!({ "key_version": key_version }), Some(force))?;
     destination.write(&mut session.output, response.body, "signature", destination::line)
 }
 
@@ -100,7 +100,7 @@ pub(super) fn verify(session: &mut Session, arguments: &Verify) -> Result<(), Cl
 
     // A wrapped response would hide the verdict.
     let key = arguments.message.key.locate(session.client()?.plain())?;
-    let body = arguments.message.send(session, &key, "verify", json!({ "signature": signature }), Force::GIVEN)?.body;
+    let body = arguments.message.send(session, &key, "verify", json!({ "signature": signature }), None)?.body;
     let is_valid = body["data"]["valid"].as_bool().ok_or_else(|| CliError::Unexpected("it has no `valid`".into()))?;
     if !session.output.is_for_person() {
         session.output.envelope(&body, &body["data"])?;
@@ -139,18 +139,19 @@ impl Verify {
 
 impl Message {
     /// Adds the input and the algorithms to `body`, and sends it. A signature is the same whichever side hashes.
+    /// `force` is the flag of a command that refuses an empty input.
     fn send(
         &self,
         session: &mut Session,
         key: &Key,
         operation: &str,
         mut body: Value,
-        force: Force,
+        force: Option<&Force>,
     ) -> Result<Response, CliError> {
         let mut source = Source::open(&self.file, "input")?;
         let size = source.within(UNHASHED_BYTES_MAX)?.map(<[u8]>::len);
-        if size == Some(0) {
-            force.confirm(EMPTY)?;
+        if let (Some(0), Some(force)) = (size, force) {
+            force.confirm(vec![empty_input()])?;
         }
 
         // The type must be known: for Ed25519, some servers ignore `prehashed` and sign the hash as the message.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_model::text::{self, pasted};
 use zeroize::Zeroizing;
 
@@ -21,7 +22,9 @@ const ENCODED_BYTES_MAX: usize = 64 << 20;
 pub(super) const PREFIX: &str = "vault:v";
 
 /// The harm of an empty input, whose result would pass for that of the data.
-pub(super) const EMPTY: &str = "the input is empty, as after a failed pipe: check where it comes from";
+pub(super) fn empty_input() -> Finding {
+    Finding::new(HarmKind::Mistake, "the input is empty, as after a failed pipe").remedy("check where it comes from")
+}
 
 /// An open input, and the bytes that were read so far.
 pub(super) struct Source<'a> {

@@ -3,19 +3,20 @@
 
 use clap::Args;
 use keyward_api::error::Code;
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::policies::{PolicyChange, PolicyChangeRequest, Validation};
 use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest, PolicyRollbackRequest};
 use keyward_api::routes::policies::{
     ACTIVATE_DRAFT, CREATE_DRAFT, GET_POLICY_DOCUMENT, ROLL_BACK_POLICIES, WITHDRAW_DRAFT,
 };
 use keyward_model::text::printable;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error};
 
 use super::validation::{TestFile, document, is_acceptable, name_of, report_validation, validate};
 use super::{draft, undone};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, confirm};
+use crate::shared::confirm::{Force, agree};
 
 /// The hint for rules that changed between validation and activation.
 const AGAIN: &str = "run the command again to see the current effect of the change";
@@ -38,12 +39,11 @@ pub(crate) struct Check {
 /// Flags that skip confirmations.
 #[derive(Args)]
 pub(crate) struct Consent {
-    /// Skip the confirmation
+    /// Skip the confirmation; -force does too
     #[arg(long)]
     yes: bool,
-    /// Proceed even if your own token loses permissions; implies -yes
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    force: Force,
 }
 
 /// A document to write.
@@ -185,8 +185,9 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
     // Lints bar only the submission, and the server runs the tests if they are due.
     validated.message.lints.clear();
     report_validation(session, &validated, &[])?;
-    let force = consent(&arguments.consent, &validated.message)?;
-    let activated = start(&client, &arguments.id, force, &draft::outdated_hint(&arguments.id))?;
+    let given = &arguments.consent;
+    consent(given, &validated.message)?;
+    let activated = start(&client, &arguments.id, given, &validated.message, &draft::outdated_hint(&arguments.id))?;
     print_active_version(session, &activated)
 }
 
@@ -194,17 +195,22 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
 pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<(), CliError> {
     let shown = show_rollback(session, arguments.version.as_deref())?;
     let to = arguments.version.as_deref().unwrap_or("the version before");
-    let Consent { yes, force } = arguments.consent;
-    if !(yes || force) {
-        confirm(&format!("the rules will go back to {to}"), Flag::Yes(false))?;
+    if !arguments.consent.is_given() {
+        agree(&format!("the rules will go back to {to}"), false)?;
         // The answer does not cover a change that somebody has made in the meantime.
         session.global.header.extend(shown.map(|active| format!("If-Match=\"{active}\"")));
     }
 
     let client = session.client()?.plain();
-    let body = PolicyRollbackRequest { to: arguments.version.clone(), reason: arguments.reason.clone(), force };
-    let ActivatedVersion { version } =
-        client.call(&ROLL_BACK_POLICIES.with(&body)).map_err(|error| explain(error.into(), AGAIN))?;
+    let rolled_back = arguments.consent.force.send(|force| {
+        let body = PolicyRollbackRequest {
+            to: arguments.version.clone(),
+            reason: arguments.reason.clone(),
+            force: force.clone(),
+        };
+        client.call(&ROLL_BACK_POLICIES.with(&body))
+    });
+    let ActivatedVersion { version } = rolled_back.map_err(|error| explain(error, AGAIN))?;
     print_version(session, &version)
 }
 
@@ -234,9 +240,9 @@ fn apply(
     validation: &Validation,
 ) -> Result<(), CliError> {
     if validation.approvals_needed == 0 {
-        let force = consent(given, validation)?;
+        consent(given, validation)?;
         let id = propose(client, content, validation)?;
-        let activated = start(client, &id, force, AGAIN).inspect_err(|_| {
+        let activated = start(client, &id, given, validation, AGAIN).inspect_err(|_| {
             // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
             client.call(&WITHDRAW_DRAFT.at([&id], &())).ok();
         })?;
@@ -246,25 +252,31 @@ fn apply(
     let earlier = draft::find_own(client, content, validation)?;
     let id = match earlier.as_ref().map(|found| (found, &found.id)) {
         Some((found, id)) if found.state == "approved" => {
-            let force = consent(given, validation)?;
-            return print_active_version(session, &start(client, id, force, AGAIN)?);
+            consent(given, validation)?;
+            return print_active_version(session, &start(client, id, given, validation, AGAIN)?);
         }
         Some((found, id)) if found.state == "in_review" => return Err(draft::not_in_force(id, found)),
         other => other.map(|(_, id)| id.clone()),
     };
-    confirm("it needs an approval, and will be submitted", Flag::Yes(given.yes || given.force))?;
+    agree("it needs an approval, and will be submitted", given.is_given())?;
 
     let id = id.map_or_else(|| propose(client, content, validation), Ok)?;
     let submitted = draft::send_for_review(client, &id, reason)?;
     Err(draft::not_in_force(&id, &submitted.message))
 }
 
-/// Obtains consent to the change. Returns whether that includes a loss of the caller's own permissions.
-fn consent(given: &Consent, validation: &Validation) -> Result<bool, CliError> {
-    if validation.loses_own {
-        return confirm("your own token would lose permissions", Flag::Force(given.force)).map(|()| true);
+impl Consent {
+    fn is_given(&self) -> bool {
+        self.yes || !self.force.accepted().is_none()
     }
-    confirm("it will be activated", Flag::Yes(given.yes || given.force)).map(|()| given.force)
+}
+
+/// Obtains consent to the change, and to the loss of the caller's own permissions if the validation has found one.
+fn consent(given: &Consent, validation: &Validation) -> Result<(), CliError> {
+    if validation.loses_own {
+        return given.force.confirm(vec![Finding::new(HarmKind::LocksOut, "your own token would lose permissions")]);
+    }
+    agree("it will be activated", given.is_given())
 }
 
 /// Creates a draft of the validated changes, based on the version they were validated against.
@@ -273,10 +285,25 @@ fn propose(client: &Client, content: &PolicyChangeRequest, validation: &Validati
     Ok(client.call(&call).map_err(|error| explain(error.into(), AGAIN))?.draft.id)
 }
 
-fn start(client: &Client, id: &str, force: bool, conflict_hint: &str) -> Result<ActivatedVersion, CliError> {
-    client
-        .call(&ACTIVATE_DRAFT.at([id], &ActivationRequest { force }))
-        .map_err(|error| explain(error.into(), conflict_hint))
+/// Activates a draft, after [`consent`].
+fn start(
+    client: &Client,
+    id: &str,
+    given: &Consent,
+    validation: &Validation,
+    conflict_hint: &str,
+) -> Result<ActivatedVersion, CliError> {
+    let activate = |force: Accepted| client.call(&ACTIVATE_DRAFT.at([id], &ActivationRequest { force }));
+    let activated = given.force.send(|accepted| match activate(accepted.clone()) {
+        // This is the loss that the validation has shown, so it needs no second question.
+        Err(Error::Refused(refusal)) if validation.loses_own && refusal.is(Code::POLICY_NEEDS_FORCE) => {
+            let mut accepted = accepted.clone();
+            accepted.add_shown(refusal.findings());
+            activate(accepted)
+        }
+        result => result,
+    });
+    activated.map_err(|error| explain(error, conflict_hint))
 }
 
 pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
@@ -284,10 +311,6 @@ pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
         CliError::Refused(refusal) if refusal.is(Code::POLICY_VERSION_CONFLICT) => CliError::Absent(
             "the rules were changed concurrently; nothing was changed".into(),
             Some(conflict_hint.to_owned()),
-        ),
-        CliError::Refused(refusal) if refusal.is(Code::POLICY_NEEDS_FORCE) => CliError::Absent(
-            "your own token would lose permissions; nothing was changed".into(),
-            Some("pass -force to proceed anyway".into()),
         ),
         CliError::Refused(refusal) if refusal.is(Code::POLICY_NOT_FOUND) => CliError::Absent(
             "there is no such version to go back to; nothing was changed".into(),
