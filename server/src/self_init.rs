@@ -10,6 +10,7 @@ pub(crate) mod plan;
 use std::rc::Rc;
 use std::time::Duration;
 
+use keyward_api::outcome::Accepted;
 use keyward_cluster::health::INITIALIZE_REPORT;
 use keyward_cluster::{founding, key_files, key_services, seal_keys};
 use keyward_core::error::Refusal;
@@ -67,7 +68,7 @@ async fn run(worker: Rc<Worker>, stop: Stop) {
 async fn found(worker: &Rc<Worker>, recovery_key: Option<&Secret<String>>) -> Result<(), Obstacle> {
     let app = &worker.app;
     let entropy = app.barrier.entropy();
-    keyward_backup::init_guard::check(app, true).await.map_err(|error| Obstacle::of_backups(&error))?;
+    keyward_backup::init_guard::check(app, &Accepted::NONE).await.map_err(|error| Obstacle::of_backups(&error))?;
 
     let requests = plan::read(&app.config.initialize)
         .map_err(|error| Obstacle::new("its files or their sources cannot be used", &error))?;

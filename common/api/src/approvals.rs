@@ -4,6 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::Accepted;
+
 /// A request of any kind, as one caller sees it. Times are in RFC 3339.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = InboxRequest))]
@@ -186,6 +188,6 @@ pub struct ConfigChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub break_glass_approvers: Option<String>,
     /// Makes the change although too few persons could approve afterwards.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }

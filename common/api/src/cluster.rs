@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use crate::outcome::Accepted;
 use crate::{Hidden, Nullable};
 
 /// The cluster as its leader sees it, or the responding node if there is no leader.
@@ -154,8 +155,8 @@ pub struct Formats {
 #[serde(deny_unknown_fields)]
 pub struct MemberChange {
     /// Makes the change although it endangers the quorum.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The effect of an upgrade of the format.
@@ -173,8 +174,8 @@ pub struct UpgradePlan {
 #[serde(deny_unknown_fields)]
 pub struct UpgradeRequest {
     /// Upgrades although access that is in use would end.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The terms on which a new node may join.

@@ -9,6 +9,8 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use crate::outcome::Accepted;
+
 pub use self::connectors::{Argument, Command, Driver, Statement, ValueType};
 pub use crate::execute::{Connector, ResponseMode, Sign};
 
@@ -184,8 +186,8 @@ pub struct RuleChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cas: Option<u64>,
     /// Sets a path's first rules although they leave out some that it inherits, which then end for it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The rules that are set on one secret or folder.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use crate::outcome::Accepted;
 use crate::parse::one_of;
 
 /// The start of a step.
@@ -15,8 +16,8 @@ pub struct MigrationRequest {
     /// The step.
     pub step: MigrationStep,
     /// Accepts the loss that the step would otherwise be refused for.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The steps of a migration, in their order.

@@ -92,7 +92,7 @@ pub struct Finding {
     pub variable: Option<String>,
     /// A sentence that says what would be lost. It holds no value, and only names that the caller may know.
     pub text: String,
-    /// The safe way, with its command.
+    /// The safe way, with its command. Evidence that changes by the second stands here too, so that the id stays.
     pub remedy: Option<String>,
     /// In `force`, this accepts just this finding. A refusal and a dry run have it.
     pub id: Option<String>,

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use crate::outcome::Accepted;
+
 /// A submission.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,7 +56,7 @@ pub struct ReplayRequest {
 pub struct ActivationRequest {
     /// Accepts that the caller loses a right.
     #[serde(default)]
-    pub force: bool,
+    pub force: Accepted,
 }
 
 /// A rollback.
@@ -69,7 +71,7 @@ pub struct PolicyRollbackRequest {
     pub reason: Option<String>,
     /// Accepts that the caller loses a right.
     #[serde(default)]
-    pub force: bool,
+    pub force: Accepted,
 }
 
 /// The version that is now active.

@@ -184,6 +184,9 @@ pub struct ResumeRequest {
     /// Refuses while the cluster from which the data came is evidently running.
     #[serde(default)]
     pub check_original: bool,
+    /// Resumes although that check finds the original.
+    #[serde(default, skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The result of a request to resume.

@@ -7,6 +7,7 @@ use serde_with::skip_serializing_none;
 
 use crate::Hidden;
 use crate::nullable::null_as_empty;
+use crate::outcome::Accepted;
 
 /// The status of a tenant whose requests are served.
 pub const ACTIVE: &str = "active";
@@ -232,9 +233,9 @@ pub struct TenantInvitationRequest {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantDeletion {
-    /// Deletes a tenant that is in use, and drops the leases that cannot be revoked. A repeated request can add it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    /// Deletes a tenant that is in use. `true` also drops the leases that cannot be revoked, and a repeated request can add it.
+    #[serde(skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// The tenant that a token names in its suffix; `None` for a token of `default`. OpenBao has the id of a namespace there.

@@ -3,6 +3,7 @@
 
 use keyward_api::cluster::UpgradePlan;
 use keyward_api::engines::UncoveredMount;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::routes::cluster::{PLAN_FORMAT_UPGRADE, UPGRADE_FORMAT};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -15,9 +16,6 @@ use keyward_peers::rows;
 use keyward_state::tenant::{Tenant, directory};
 use keyward_state::{Draft, format};
 use keyward_wire::response::ApiResponse;
-
-/// Most losses of access that a refusal names.
-const LOSSES_SHOWN_MAX: usize = 20;
 
 /// The endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -58,8 +56,8 @@ async fn upgrade(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let request = context.input(&UPGRADE_FORMAT)?;
     context.write_step(check_members).await?;
     let old = old_mounts(context.worker).await?;
-    if !request.force {
-        check_access(context.worker, &old).await?;
+    if !request.force.covers(HarmKind::InUse) {
+        Refusal::unless_accepted(&request.force, lost_access(context.worker, &old).await?)?;
     }
 
     for OldMounts { tenant, mounts } in &old {
@@ -114,8 +112,8 @@ async fn old_mounts(worker: &Worker) -> Result<Vec<OldMounts>, Refusal> {
     Ok(found)
 }
 
-/// Refuses if access that is in use would end.
-async fn check_access(worker: &Worker, old: &[OldMounts]) -> Result<(), Refusal> {
+/// Finds the access that is in use and would end.
+async fn lost_access(worker: &Worker, old: &[OldMounts]) -> Result<Vec<Finding>, Refusal> {
     let mut losses = Vec::new();
     for OldMounts { tenant, .. } in old {
         let Some(worker) = worker.for_tenant_id(tenant.id())? else { continue };
@@ -126,18 +124,12 @@ async fn check_access(worker: &Worker, old: &[OldMounts]) -> Result<(), Refusal>
             losses.push(format!("requests in the tenant `{}` may be denied", tenant.name()));
         }
     }
-    if losses.is_empty() {
-        return Ok(());
-    }
 
-    let omitted = losses.len().saturating_sub(LOSSES_SHOWN_MAX);
-    losses.truncate(LOSSES_SHOWN_MAX);
-    losses.extend((omitted > 0).then(|| format!("and {omitted} more")));
-    Err(Refusal::harm(&format!(
-        "once all rules cover the mounts of earlier releases, access that is in use would end:\n{}\n\
-         change the rules or settings that deny it first",
-        losses.join("\n")
-    )))
+    let finding = |loss: String| {
+        Finding::new(HarmKind::InUse, format!("once all rules cover the mounts of earlier releases, {loss}"))
+            .remedy("first change the rules or settings that deny it")
+    };
+    Ok(losses.into_iter().map(finding).collect())
 }
 
 fn cover(draft: &mut Draft<'_>, old: &[Mount]) -> Result<(), Refusal> {

@@ -113,7 +113,7 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(already_initialised_error(context, kind)?);
     }
     seal_keys::reject_pgp_keys(context)?;
-    keyward_backup::init_guard::check(&context.worker.app, context.request.is_guarded()).await?;
+    keyward_backup::init_guard::check(&context.worker.app, &context.request.accepted()).await?;
 
     // Vault clients send zero for share counts that they do not use.
     let recovers = kind == SealKind::KeyFile

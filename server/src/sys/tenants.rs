@@ -13,6 +13,7 @@ mod settings;
 use std::collections::BTreeMap;
 
 use keyward_api::envelope::ListQuery;
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::route::Route;
 use keyward_api::routes::tenants as routes;
 use keyward_api::tenants::{self as api, Leases, Limits, ListedTenant, Page, Usage};
@@ -259,10 +260,10 @@ async fn set_status(
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let force = context.input(&routes::DELETE_TENANT)?.force;
     require_sudo(context, name)?;
-    if !force {
-        ensure_unused(context, name)?;
+    if !force.covers(HarmKind::InUse) {
+        ensure_unused(context, name, &force)?;
     }
-    let record = begin_deletion(context, name, force).await?.ok_or(Refusal::Absent)?;
+    let record = begin_deletion(context, name, force.is_all()).await?.ok_or(Refusal::Absent)?;
     respond(&routes::DELETE_TENANT, &describe(context, &record)?)
 }
 
@@ -289,15 +290,14 @@ fn counts(context: &Context<'_>, name: &str, statuses: &[Status]) -> Result<Coun
     Ok(Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?)
 }
 
-fn ensure_unused(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
+fn ensure_unused(context: &Context<'_>, name: &str, accepted: &Accepted) -> Result<(), Refusal> {
     let counts = counts(context, name, &[Status::Active])?;
     if counts.secrets == 0 || counts.tokens == 0 {
         return Ok(());
     }
-    Err(Refusal::harm(&format!(
-        "the tenant has secrets and tokens, so it is in use: see what stops with `keyward tenant suspend {name}`, then \
-         delete it"
-    )))
+    let finding = Finding::new(HarmKind::InUse, "the tenant has secrets and tokens, so it is in use")
+        .remedy(format!("see what stops with `keyward tenant suspend {name}`, then delete it"));
+    Refusal::unless_accepted(accepted, vec![finding])
 }
 
 /// Stores a new tenant with its first mounts and policies.

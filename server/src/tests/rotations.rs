@@ -117,7 +117,12 @@ fn a_rotation_waits_for_the_readers_of_the_old_version_and_is_audited() {
         let promoted = root.step("promote", json!({})).await;
         assert_eq!(promoted["warnings"], json!(["promoted 600 s before the end of the canary"]));
         assert_eq!(web.read("").await, new);
-        assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
+        let refused = root.step("complete", json!({})).await;
+        assert_eq!(refused["code"], "ROTATION_STATE_CONFLICT");
+        let findings = refused["findings"].as_array().unwrap();
+        assert!(findings.len() == 2 && findings.iter().all(|finding| finding["kind"] == "in-use"), "{refused}");
+        let again = root.step("complete", json!({ "force": [findings[0]["id"]], "reason": "test" })).await;
+        assert_eq!(again["findings"], json!([findings[1]]), "the end of the overlap accepts no reader");
         clock.advance(1160);
         assert_eq!(web.read("?alias=previous").await["key"], "old-value");
         assert_eq!(turn(root.0).await, 0);

@@ -231,6 +231,7 @@ fn lockout_rule_needs_force_and_can_be_rolled_back() {
         assert!(found["effects"]["loses"].as_array().unwrap().contains(&lost), "{found}");
         let (status, response) = activate(worker, all.clone(), false).await;
         assert_eq!((status, &response["code"]), (409, &json!("POLICY_NEEDS_FORCE")));
+        assert_eq!(response["findings"][0]["kind"], "locks-out", "{response}");
         assert_eq!(activate(worker, all, true).await.0, 200);
         root(worker, 403, "GET", "secret/data/a/b", Value::Null).await;
         root(worker, 403, "LIST", "secret/metadata/a", Value::Null).await;

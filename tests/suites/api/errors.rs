@@ -4,6 +4,7 @@
 //! A quotation mark in a literal is that of the JSON body: a client expects the start or the end of the message there.
 
 use keyward_api::error::{CAUSE_HEADER, CODE_HEADER, Code, Codes, Warning, approval_id};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::{conditions, mfa};
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::tenancy;
@@ -223,7 +224,7 @@ fn rendered_errors_keep_their_texts_and_codes() {
         (Refusal::AuditUnavailable, 503, "audit record could not be written", Code::AUDIT_UNAVAILABLE),
         (Refusal::AuditUnavailable, 503, "nothing was done", Code::AUDIT_UNAVAILABLE),
         (
-            Refusal::harm("it is lost"),
+            Refusal::harm(Finding::new(HarmKind::Erases, "it is lost")),
             409,
             "; nothing was changed, and only `force` overrides this\"",
             Code::NEEDS_FORCE,

@@ -210,7 +210,7 @@ fn rejects_concurrent_removal_that_would_lose_quorum() {
     });
     let mut statuses = responses.each_ref().map(|response| response.status);
     statuses.sort_unstable();
-    assert_eq!(statuses, [204, 400], "{:?}", responses.map(|response| response.text()));
+    assert_eq!(statuses, [204, 409], "{:?}", responses.map(|response| response.text()));
     cluster.wait("three members", || (cluster.members(leader)?.len() == 3).then_some(()));
     cluster.client(leader).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
 }

@@ -68,7 +68,7 @@ fn a_cluster_serves_at_new_addresses_and_is_paused_until_no_original_answers() {
     let resume = |cluster: &Cluster| cluster.client(COPIES[0]).post("sys/resume", &json!({"check_original": true}));
     ORIGINALS.into_iter().for_each(|node| cluster.restart(node));
     await_write(&cluster, ORIGINALS[0]);
-    let response = resume(&cluster).expect(400);
+    let response = resume(&cluster).expect(409);
     let refused = response.text();
     assert!(refused.contains("is still running at"), "{refused}");
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::Hidden;
+use crate::outcome::Accepted;
 
 /// The query of the list of incidents.
 #[skip_serializing_none]
@@ -139,8 +140,8 @@ pub struct HandOver {
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CloseIncidentRequest))]
 pub struct Closing {
     /// Accepts all open rows. Needs `reason`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    #[serde(skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
     /// The rows that no longer work, by their ids or as `PATH#KEY`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,

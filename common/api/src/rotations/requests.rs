@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{Canary, Generator, Hooks, NewValue, State, Strategy, Ticket};
+use crate::outcome::Accepted;
 
 /// Declares a request with the terms of a new rotation.
 macro_rules! start {
@@ -157,10 +158,10 @@ step! {
 step! {
     /// A step that ends a rotation.
     pub struct FinalStep {
-        /// Does not wait for the overlap and for the readers of the value that ends. If a pending call has failed, it
-        /// gives that up. Needs `reason`.
-        #[serde(skip_serializing_if = "std::ops::Not::not")]
-        pub force: bool,
+        /// With `in-use`, a completion waits neither for the overlap nor for the readers of the old value. With `true`, no
+        /// step waits, and a pending call that has failed is given up. Needs `reason`.
+        #[serde(skip_serializing_if = "Accepted::is_none")]
+        pub force: Accepted,
     }
 }
 

@@ -5,6 +5,7 @@ use serde_with::skip_serializing_none;
 
 use super::{Period, Settings};
 use crate::Nullable;
+use crate::outcome::Accepted;
 use crate::rotations::{Canary, Generator, Hooks, Strategy};
 
 /// Declares a request with the members of [`Settings`]. Unlike those, it tells a member that is left out, which a merge
@@ -26,8 +27,8 @@ macro_rules! change {
             #[serde(skip_serializing_if = "std::ops::Not::not")]
             pub merge: bool,
             /// Accepts the `losses`, for which the request is otherwise refused.
-            #[serde(skip_serializing_if = "std::ops::Not::not")]
-            pub force: bool,
+            #[serde(skip_serializing_if = "Accepted::is_none")]
+            pub force: Accepted,
             /// Rotates when the oldest of `keys` has this age.
             pub interval: Option<String>,
             /// Rotates at these times: five fields, in UTC unless they follow a zone like `CRON_TZ=Europe/Berlin`.

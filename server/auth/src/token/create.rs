@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use keyward_api::deadlines::SHORT_LIFE_S;
 use keyward_api::error::Code;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::sdk::NO_ENTITY_HEADER;
 use keyward_approvals::administration::Administrator;
 use keyward_approvals::person::creator_of_child;
@@ -51,8 +52,6 @@ pub(super) const FIELDS: &[Field] = &[
     Field::text("type"),
 ];
 
-const ENDS_WITH_LOGIN: &str =
-    "this token would end early, with your login; for a program, add -orphan or use `keyward machine add`";
 const WEAK_ID: &str = "Supplying a custom ID for the token uses the weaker SHA1 hashing instead of the more secure \
                        SHA2-256 HMAC for token obfuscation. SHA1 hashed tokens on the wire leads to less secure lookups.";
 
@@ -239,7 +238,9 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
                 return Err(Refusal::malformed("expiring root tokens cannot create non-expiring root tokens"));
             }
             if heeds_login && is_meant_to_last && (bounds.period > 0 || parent.expires < fresh.expires) {
-                return Err(Refusal::harm(ENDS_WITH_LOGIN));
+                let finding = Finding::new(HarmKind::Mistake, "this token would end early, with your login")
+                    .remedy("for a program, add -orphan or use `keyward machine add`");
+                Refusal::unless_accepted(&context.request.accepted(), vec![finding])?;
             }
             // Vault's clients are told the token's own lifetime, even if the login ends first.
             let ttl_s = match parent.expires {

@@ -1,6 +1,7 @@
 //! Keeps a team from revoking its only way to administer the server, or its programs' tokens with root's.
 
 use keyward_api::deadlines::SHORT_LIFE_S;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::walk;
 use keyward_core::pipeline::context::Context;
@@ -16,16 +17,20 @@ use crate::token::revoke::RevokeScope;
 /// Nobody would be known to administer the server, a program would lose its token, or a row cannot be read.
 pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope: RevokeScope) -> Result<(), Refusal> {
     let worker = context.worker;
-    if !context.request.is_guarded() || !worker.session_by_key(key)?.is_some_and(|session| session.token.is_root()) {
+    let accepted = context.request.accepted();
+    if accepted.is_all() || !worker.session_by_key(key)?.is_some_and(|session| session.token.is_root()) {
         return Ok(());
     }
 
-    check_successor(context, key, scope).await?;
+    let mut findings = Vec::from_iter(lockout(context, key, scope).await?);
     // The other routes contain a leak, and then the children must end.
-    if context.request.path.ends_with("revoke-self") { check_children(context, key).await } else { Ok(()) }
+    if context.request.path.ends_with("revoke-self") {
+        findings.extend(lasting_children(context, key).await?);
+    }
+    Refusal::unless_accepted(&accepted, findings)
 }
 
-async fn check_children(context: &Context<'_>, key: &[u8; 32]) -> Result<(), Refusal> {
+async fn lasting_children(context: &Context<'_>, key: &[u8; 32]) -> Result<Option<Finding>, Refusal> {
     let mut lasting = 0_usize;
     let mut tokens = walk::all(context.worker);
     while let Some(row) = tokens.next().await? {
@@ -36,24 +41,24 @@ async fn check_children(context: &Context<'_>, key: &[u8; 32]) -> Result<(), Ref
     }
 
     if lasting == 0 {
-        return Ok(());
+        return Ok(None);
     }
-    Err(Refusal::harm(&format!(
-        "this would also revoke the lasting tokens that it created ({lasting}), which programs may hold; unless it \
-         has leaked, keep them with `keyward print token | keyward token revoke -mode=orphan -`"
-    )))
+    let text =
+        format!("this would also revoke the lasting tokens that it created ({lasting}), which programs may hold");
+    let remedy = "unless it has leaked, keep them with `keyward print token | keyward token revoke -mode=orphan -`";
+    Ok(Some(Finding::new(HarmKind::InUse, text).remedy(remedy)))
 }
 
-async fn check_successor(context: &Context<'_>, key: &[u8; 32], scope: RevokeScope) -> Result<(), Refusal> {
+async fn lockout(context: &Context<'_>, key: &[u8; 32], scope: RevokeScope) -> Result<Option<Finding>, Refusal> {
     let worker = context.worker;
     let caller = &context.session()?.key;
     if caller != key && survives_revocation(context, caller, key, scope)? {
-        return Ok(());
+        return Ok(None);
     }
     for id in Directory::load(worker).await?.members.keys() {
         let identity = worker.identity_of(*id)?;
         if identity.enabled && identity.policies.iter().any(|policy| policy == ADMIN_POLICY) {
-            return Ok(());
+            return Ok(None);
         }
         tokio::task::coop::consume_budget().await;
     }
@@ -67,7 +72,7 @@ async fn check_successor(context: &Context<'_>, key: &[u8; 32], scope: RevokeSco
         // With scopes, a root token cannot administer the server.
         let is_another_root = row.key != *key && other.is_root() && other.scopes.is_none();
         if is_another_root && survives_revocation(context, &row.key, key, scope)? {
-            return Ok(());
+            return Ok(None);
         }
     }
 
@@ -76,10 +81,9 @@ async fn check_successor(context: &Context<'_>, key: &[u8; 32], scope: RevokeSco
         (_, 1) => "; its child token would also be revoked".to_owned(),
         (_, many) => format!("; its {many} child tokens would also be revoked"),
     };
-    Err(Refusal::harm(&format!(
-        "this is the last token with the policy root, and there is no administrator{children_note}; only the seal's \
-         keys make another, so first run `keyward people add NAME -admin`"
-    )))
+    let text = format!("this is the last token with the policy root, and there is no administrator{children_note}");
+    let remedy = "only the seal's keys make another, so first run `keyward people add NAME -admin`";
+    Ok(Some(Finding::new(HarmKind::LocksOut, text).remedy(remedy)))
 }
 
 /// Returns whether the token `other` is valid and survives the revocation of `revoked`.

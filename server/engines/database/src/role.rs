@@ -1,5 +1,6 @@
 //! Roles for dynamic accounts: `roles/<name>`.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -193,17 +194,19 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 /// Deletes a role. Its leases run until they expire, and cannot be renewed.
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    if context.request.is_guarded() && ROLES.parsed(context.worker, mount, name)?.is_some() {
+    let accepted = context.request.accepted();
+    if !accepted.covers(HarmKind::InUse) && ROLES.parsed(context.worker, mount, name)?.is_some() {
         let leases = keyward_leases::unrevoked(context.worker, mount, keyward_leases::Scope::Role(name))?;
         let mut evidence = Vec::from_iter((leases > 0).then(|| format!("it has accounts ({leases})")));
         evidence.extend(Box::pin(crate::readers::evidence(context, name)).await?);
         if !evidence.is_empty() {
-            return Err(Refusal::harm(&format!(
-                "the role is in use, and its programs could neither renew an account nor get one: {}\n\
-                 remove them first, then: keyward lease revoke -sync -prefix {}creds/{name}",
+            let text = "the role is in use, and its programs could neither renew an account nor get one";
+            let remedy = format!(
+                "{}\nremove them first, then: keyward lease revoke -sync -prefix {}creds/{name}",
                 evidence.join("; "),
                 context.mount()?.path
-            )));
+            );
+            Refusal::unless_accepted(&accepted, vec![Finding::new(HarmKind::InUse, text).remedy(remedy)])?;
         }
     }
     context.write_no_content(|draft| ROLES.remove(draft, mount, name)).await

@@ -1,5 +1,6 @@
 //! Reads, changes and deletes issuers, and chooses the default one.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -358,10 +359,9 @@ fn ensure_unused(context: &Context<'_>, reference: Option<&str>) -> Result<(), R
     if users.is_empty() {
         return Ok(());
     }
-    Err(Refusal::harm(&format!(
-        "{}, and could issue no more certificates\ngive them another issuer first, as `keyward pki rotate` does",
-        users.join(", ")
-    )))
+    let finding = Finding::new(HarmKind::Breaks, format!("{}, and could issue no more certificates", users.join(", ")))
+        .remedy("give them another issuer first, as `keyward pki rotate` does");
+    Refusal::unless_accepted(&context.request.accepted(), vec![finding])
 }
 
 fn public_part(authority: &Authority, issuer: &Issuer) -> Value {

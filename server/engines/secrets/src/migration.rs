@@ -19,6 +19,7 @@ mod workflow;
 use std::sync::Arc;
 
 use keyward_api::migration::{MigrationRequest, MigrationResult, MigrationStatus, MigrationStep};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::routes::engines::{GET_MIGRATION, START_MIGRATION_STEP};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::authorization::secret::OperatorAuthorization;
@@ -38,9 +39,6 @@ use source::Source;
 pub use self::workflow::WORKFLOW;
 use crate::engines::{kv1, kv2};
 use crate::store::{SecretStore, in_background};
-
-const SETTINGS_UNREAD: &str = "the store does not let Keyward read the engine's settings, so the mount would lose them, such \
-                               as `cas_required` and `max_versions`\ngive Keyward `read` on the engine's `config` there";
 
 /// Returns the status of a mount's migration.
 ///
@@ -101,8 +99,12 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
     let config = match target {
         State::Verifying | State::Switching => {
             match settings::read(&Source::of(context.worker, mount, &mount.kind)?).await {
-                Err(refusal) if target == State::Switching && !force => {
-                    return Err(if source::is_denied(&refusal) { Refusal::harm(SETTINGS_UNREAD) } else { refusal });
+                Err(refusal) if target == State::Switching && !force.covers(HarmKind::Drops) => {
+                    if !source::is_denied(&refusal) {
+                        return Err(refusal);
+                    }
+                    Refusal::unless_accepted(&force, vec![settings_unread()])?;
+                    None
                 }
                 // A failure is left to the step, which retries or reports it.
                 read => read.ok().flatten(),
@@ -125,13 +127,8 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
                 SecretStore::ensure_no_rotation(draft, operator(mount.id))?;
             }
 
-            if target == State::Finishing && !force && migration.before.as_ref().is_some_and(|it| it.left_behind) {
-                return Err(Refusal::harm(&format!(
-                    "the store has deleted versions or secrets that were not copied, and that would be lost with it\n\
-                     return with `keyward migrate switch -back {mount}`; `keyward migrate copy {mount}` then names \
-                     them: undelete, rename or destroy each, and switch again",
-                    mount = mount.path.trim_end_matches('/')
-                )));
+            if target == State::Finishing && migration.before.as_ref().is_some_and(|it| it.left_behind) {
+                Refusal::unless_accepted(&force, vec![left_behind(&mount)])?;
             }
 
             // The way back hands every local value to another system.
@@ -153,6 +150,21 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
         Ok(MigrationStatus { settings: config.map(settings::describe).or(status.settings), ..status })
     };
     context.write_with_response(decide, |status| respond(&START_MIGRATION_STEP, &MigrationResult::Status(status))).await
+}
+
+fn settings_unread() -> Finding {
+    let text = "the store does not let Keyward read the engine's settings, so the mount would lose them, such as \
+                `cas_required` and `max_versions`";
+    Finding::new(HarmKind::Drops, text).remedy("give Keyward `read` on the engine's `config` there")
+}
+
+fn left_behind(mount: &Mount) -> Finding {
+    let text = "the store has deleted versions or secrets that were not copied, and that would be lost with it";
+    Finding::new(HarmKind::Erases, text).remedy(format!(
+        "return with `keyward migrate switch -back {mount}`; `keyward migrate copy {mount}` then names them: undelete, \
+         rename or destroy each, and switch again",
+        mount = mount.path.trim_end_matches('/')
+    ))
 }
 
 /// Checks that a mount's secrets are in an external store that supports migration.

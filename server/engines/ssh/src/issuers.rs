@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keyward_api::Hidden;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -166,8 +167,10 @@ async fn change(context: &Context<'_>, edit: &Edit<'_>) -> Result<ApiResponse, R
         let before = authority.clone();
         let response = edit(draft, &mut authority)?;
         let is_trusted = |id: &str| before.issuers.iter().any(|issuer| issuer.id == id && issuer.publish);
-        if context.request.is_guarded() && is_trusted(&before.default) && !is_trusted(&authority.default) {
-            return Err(Refusal::harm(&format!("{UNPUBLISHED}: first write `publish=true` to it, and update them")));
+        if is_trusted(&before.default) && !is_trusted(&authority.default) {
+            let finding = Finding::new(HarmKind::LocksOut, UNPUBLISHED)
+                .remedy("first write `publish=true` to it, and update them");
+            Refusal::unless_accepted(&context.request.accepted(), vec![finding])?;
         }
         approval::gate(draft, context, &before, &authority)?;
         authority.put(draft, mount)?;
@@ -240,10 +243,9 @@ fn ensure_unused(context: &Context<'_>, reference: &str) -> Result<(), Refusal> 
         |issuer: &Issuer| reference.is_empty() || authority.resolve(reference).is_some_and(|it| it.id == issuer.id);
     for name in role::ROLES.names(context.worker, context.mount()?.id)? {
         if Role::find(context, &name)?.is_some_and(|role| authority.resolve(role.issuer()).is_some_and(is_meant)) {
-            return Err(Refusal::harm(
-                "roles sign with this key, which would be lost\ngive them another issuer first, in config/issuers or \
-                 their issuer_ref",
-            ));
+            let finding = Finding::new(HarmKind::Breaks, "roles sign with this key, which would be lost")
+                .remedy("give them another issuer first, in config/issuers or their issuer_ref");
+            return Refusal::unless_accepted(&context.request.accepted(), vec![finding]);
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_api::incidents::{Action, Fate, Incident, Row, RowKind, RowState};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::routes::incidents as routes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -36,7 +37,7 @@ pub(crate) async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident,
 pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     let request = context.input(&routes::CLOSE_INCIDENT)?;
     let mut update = Update::of(context, id, request.reason.as_deref()).await?.if_independent()?;
-    let is_forced = request.force && update.reason.is_some();
+    let accepted = if update.reason.is_some() { request.force } else { Accepted::NONE };
     update.refresh().await?;
 
     // These count even if the close is refused.
@@ -48,19 +49,13 @@ pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, R
         return update.show().await;
     }
 
-    update.record.lists.findings.is_last = is_forced;
-    retire::advance(&update.run, &mut update.record).await?;
-    update.run.save_lists(&update.record).await?;
-
-    let shown = update.show().await?;
-    let count = shown.open_count();
-    if count > 0 && !is_forced {
-        return Err(Refusal::malformed(format!(
-            "the incident has {}, and stays open: see `keyward incident status {id}`, name each row that no longer \
-             works with `-revoked=ROW`, or accept the rest with `-force -reason=TEXT`",
-            shown.headline()
-        )));
+    let is_forced = accepted.covers(HarmKind::Exposes);
+    let mut shown = advance(&mut update, is_forced).await?;
+    if shown.open_count() > 0 && !is_forced {
+        Refusal::unless_accepted(&accepted, vec![open_rows(id, &shown, !revoked.is_empty())])?;
+        shown = advance(&mut update, true).await?;
     }
+    let count = shown.open_count();
 
     // A closed incident searches only its own secrets, and would lose this row with its answer.
     if update.record.lists.findings.doubts.contains(copies::UNREADABLE) {
@@ -73,6 +68,22 @@ pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, R
     let step = if count == 0 { CLOSED.to_owned() } else { format!("{CLOSED}, and accepted its open rows ({count})") };
     update.commit(&step, &[notification], BlockWrite::None).await?;
     update.show().await
+}
+
+/// Takes the steps that are due. If it `is_last`, none waits for a later comparison.
+async fn advance(update: &mut Update<'_>, is_last: bool) -> Result<Incident, Refusal> {
+    update.record.lists.findings.is_last = is_last;
+    retire::advance(&update.run, &mut update.record).await?;
+    update.run.save_lists(&update.record).await?;
+    update.show().await
+}
+
+fn open_rows(id: &str, shown: &Incident, has_ticked: bool) -> Finding {
+    let ticked = if has_ticked { "; the rows that you named are ticked all the same" } else { "" };
+    Finding::new(HarmKind::Exposes, format!("the incident has {}, and stays open", shown.headline())).remedy(format!(
+        "see `keyward incident status {id}`, name each row that no longer works with `-revoked=ROW`, or accept the rest \
+         with `-force -reason=TEXT`{ticked}"
+    ))
 }
 
 /// Ticks the rows with these ids or places.

@@ -27,6 +27,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use keyward_api::outcome::Accepted;
 use keyward_api::rotations::{Hooks, StartRequest, Strategy};
 use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
 use keyward_core::authorization::secret::{Authorizer, ReadMetadata};
@@ -73,7 +74,7 @@ pub struct NewSchedule {
     /// With [`api::ScheduleRequest::merge`], the settings as the request has written them.
     pub changes: Option<serde_json::Value>,
     /// See [`api::ScheduleRequest::force`].
-    pub force: bool,
+    pub force: Accepted,
 }
 
 /// One bounded step of the job. It reads no row unless something is due or a schedule has changed.
@@ -193,14 +194,13 @@ pub async fn set(
     }
 
     let mut shown = api::Schedule { warnings, ..loaded.describe(worker, mount) };
-    Box::pin(preview::add(caller, mount, &loaded, &earlier, &mut shown)).await?;
+    let losses = Box::pin(preview::add(caller, mount, &loaded, &earlier, &mut shown)).await?;
+    shown.losses = losses.iter().map(ToString::to_string).collect();
     if is_preview {
         context.update_audit(|audit| audit.kind = EventKind::MetadataRead);
         return Ok(shown);
     }
-    if !force && !shown.losses.is_empty() {
-        return Err(preview::refusal(&shown.losses));
-    }
+    Refusal::unless_accepted(&force, losses)?;
 
     let put = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, administer.mount())?;

@@ -3,7 +3,8 @@
 //! A step is `canary`, `report`, `promote`, `complete`, `rollback` or `abort` on a rotation that has started. The state
 //! machine does no I/O, so `event` first gathers what it must know, such as whether the old value is still in use.
 
-use keyward_api::rotations::{Canary, Step};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
+use keyward_api::rotations::{Canary, Step, Usage};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::input::invalid;
 use keyward_core::runtime::pause;
@@ -19,6 +20,8 @@ use crate::start::{check_canary, check_reason};
 use crate::target::{Right, kv};
 use crate::usage;
 
+const WAIT: &str = "wait, or use `force` with a reason";
+
 /// The terms of a step. Those that its route does not take have their defaults.
 #[derive(Debug, Default)]
 pub struct StepTerms {
@@ -32,8 +35,8 @@ pub struct StepTerms {
     pub ok: u32,
     /// The failed uses in a report.
     pub errors: u32,
-    /// Whether a final step waits for nobody.
-    pub force: bool,
+    /// The harm that a final step accepts.
+    pub force: Accepted,
 }
 
 /// Authorizes a step, before the caller learns whether there is a rotation.
@@ -77,7 +80,7 @@ pub fn check(step: Step, request: &StepTerms) -> Result<(), Refusal> {
         None => {}
     }
 
-    if request.force && request.reason.is_none() {
+    if !request.force.is_none() && request.reason.is_none() {
         return Err(Refusal::explained(Problem::REASON_REQUIRED, "`force` needs a `reason`"));
     }
     Ok(())
@@ -86,14 +89,14 @@ pub fn check(step: Step, request: &StepTerms) -> Result<(), Refusal> {
 /// The event of a permitted step, for [`decide`](crate::transition::decide).
 ///
 /// # Errors
-/// The cluster is paused, or the reporter has not read the new version.
+/// The cluster is paused, the reporter has not read the new version, or a completion would do harm.
 pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: &StepTerms) -> Result<Event, Refusal> {
     // A restored copy must be able to unlock its secrets. The calls of these two steps wait until it is resumed.
     if !matches!(step, Step::Rollback | Step::Abort) {
         pause::ensure_resumed(scope.worker)?;
     }
 
-    let force = request.force;
+    let force = request.force.is_all();
     if matches!(step, Step::Rollback) && !force && matches!(rotation.state, State::Promoted | State::OverlapDone) {
         let secret = kv::continuation(scope)?;
         if scope.mount.is_local() {
@@ -110,18 +113,34 @@ pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: 
             Event::Report { subject, ok: request.ok, errors: request.errors }
         }
         Step::Promote => Event::Promote { is_strict: scope.worker.app.config.enforcement.strict },
-        Step::Complete => {
-            let usage = Box::pin(usage::of(scope, rotation, force)).await?;
-            let held = usage.as_ref().filter(|_| !force && rotation.state == State::OverlapDone);
-            let refusal = held.and_then(|held| usage::refusal_for_users(held, rotation));
-            if let Some(refusal) = refusal.filter(|_| scope.may(Right::ReadMetadata)) {
-                return Err(refusal);
-            }
-            Event::Complete { is_unused: usage.is_some_and(|usage| usage.is_unused()), force }
-        }
+        Step::Complete => completion(scope, rotation, &request.force).await?,
         Step::Rollback => Event::Rollback { force },
         Step::Abort => Event::Abort { force },
     })
+}
+
+/// A completion waits for the overlap and for the users of the old value, unless the caller accepts that harm.
+async fn completion(scope: &Scope<'_>, rotation: &Rotation, accepted: &Accepted) -> Result<Event, Refusal> {
+    let is_waiting = matches!(rotation.state, State::Promoted | State::OverlapDone);
+    let is_forced = if is_waiting { accepted.covers(HarmKind::InUse) } else { accepted.is_all() };
+    let found = Box::pin(usage::of(scope, rotation, is_forced)).await?;
+    let is_unused = found.as_ref().is_some_and(Usage::is_unused);
+
+    let mut findings = Vec::new();
+    let now = scope.worker.app.barrier.effective_now();
+    if rotation.state == State::Promoted && rotation.overlap_until() > Some(now) {
+        findings.push(Finding::new(HarmKind::InUse, "the overlap is not over").remedy(WAIT));
+    }
+    if let Some(found) = found.filter(|_| !is_unused) {
+        let users = usage::named(found.users(rotation.from, rotation.to));
+        let users = users.filter(|_| found.has_users() && scope.may(Right::ReadMetadata));
+        let remedy = format!("{}; {WAIT}", users.as_deref().unwrap_or("see the status"));
+        findings.push(Finding::new(HarmKind::InUse, "the old version may still be in use").remedy(remedy));
+    }
+
+    let force = is_forced || !findings.is_empty();
+    Refusal::unless_accepted_as(Problem::ROTATION_STATE_CONFLICT, accepted, findings)?;
+    Ok(Event::Complete { is_unused, force })
 }
 
 /// The name of the caller, who must have read the new version.

@@ -5,7 +5,7 @@
 //! variables. What could not be asked is listed as `incomplete`, and does not count as unused.
 
 use keyward_api::rotations::{Strategy, Usage};
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::Refusal;
 use keyward_core::runtime::pause;
 use keyward_kv::holding::VersionSet;
 use keyward_model::Timestamp;
@@ -134,13 +134,6 @@ pub(crate) fn old_versions(scope: &Scope<'_>, rotation: &Rotation) -> Result<Ver
         versions.add(&SecretStore::replaced_versions(&kv::continuation(scope)?, rotation.id.0)?);
     }
     Ok(versions)
-}
-
-/// The refusal of a completion that names the users of the old value, if there are any.
-pub(crate) fn refusal_for_users(usage: &Usage, rotation: &Rotation) -> Option<Refusal> {
-    let named = named(usage.users(rotation.from, rotation.to)).filter(|_| usage.has_users())?;
-    let text = format!("the old version may still be in use: {named}; wait, or use `force` with a reason");
-    Some(Refusal::Described(Problem::ROTATION_STATE_CONFLICT, text.into()))
 }
 
 /// The first lines of [`Usage::users`] as one text.

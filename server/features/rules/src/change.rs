@@ -35,7 +35,8 @@ pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiRespo
     if seen.content.base_version != checked.base.version {
         return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
     }
-    checked.require_valid(force)?;
+    checked.require_valid()?;
+    checked.require_no_lockout(&force)?;
     if !entries::only_narrows(context, &checked)? {
         context.worker.check_may_administer(context.session()?)?;
     }

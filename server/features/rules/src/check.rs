@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::policies::{self as api, Diagnostic, PolicyChange, Reading, Validation};
 use keyward_api::routes::policies::VALIDATE_POLICIES;
 use keyward_approvals::Settings;
@@ -355,19 +356,28 @@ impl CheckedChange {
         self.base.offer(self.documents.clone());
     }
 
-    /// Checks that the change can be activated.
+    /// Checks that the change has no errors.
     ///
     /// # Errors
-    /// The change is invalid, or the caller would lose access and `force` is not set.
-    pub(super) fn require_valid(&self, force: bool) -> Result<(), Refusal> {
+    /// The change is invalid.
+    pub(super) fn require_valid(&self) -> Result<(), Refusal> {
         if !self.errors.is_empty() {
             let text = "`POST /v1/policies/validate` lists the errors and their positions";
             return Err(Refusal::explained(Problem::POLICY_INVALID, text));
         }
-        if self.effects.loses_own && !force {
-            return Err(Refusal::Problem(Problem::POLICY_NEEDS_FORCE));
-        }
         Ok(())
+    }
+
+    /// Checks that the caller keeps her rights.
+    ///
+    /// # Errors
+    /// She would lose one, and has not accepted that.
+    pub(super) fn require_no_lockout(&self, accepted: &Accepted) -> Result<(), Refusal> {
+        let finding = self.effects.loses_own.then(|| {
+            Finding::new(HarmKind::LocksOut, "you would lose rights yourself")
+                .remedy("see them in the change's `effects`, and add a rule that keeps them")
+        });
+        Refusal::unless_accepted_as(Problem::POLICY_NEEDS_FORCE, accepted, Vec::from_iter(finding))
     }
 
     /// The result of the validation, with the result of `tests` and the demands of a review.

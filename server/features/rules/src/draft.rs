@@ -133,7 +133,7 @@ impl Prepared {
         let checked =
             CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, changes.clone()).await?;
         // A draft changes nobody's access, so `force` is asked for only at its activation.
-        checked.require_valid(true)?;
+        checked.require_valid()?;
 
         let content = Content { tests, ..Content::examine(context, &checked).await? };
         Ok(Self { changes, checked, content, caller: Person::of(context)? })

@@ -109,7 +109,7 @@ pub(super) async fn details(context: &Context<'_>, id: &str, changes: Vec<Propos
 async fn of_changes(context: &Context<'_>, changes: Vec<ProposedChange>, days: u8) -> Result<Replay, Refusal> {
     // The permit of the queue is held to the end, so that a node runs one replay at a time.
     let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
-    checked.require_valid(true)?;
+    checked.require_valid()?;
     let before = &*checked.base;
     let after = checked.after.as_deref().ok_or(Refusal::Problem(Problem::POLICY_INVALID))?;
 

@@ -45,7 +45,7 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
     let edits = edits(context, &base, to).await?;
 
     let checked = CheckedChange::rollback(context, permit, &base, edits).await?;
-    checked.require_valid(true)?;
+    checked.require_valid()?;
     let only_narrows = lints::only_narrows(&checked).await?;
     if !only_narrows {
         context.worker.check_may_administer(context.session()?)?;
@@ -70,7 +70,7 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
             "while approvals are on, a rollback needs a `reason`",
         ));
     }
-    checked.require_valid(request.force)?;
+    checked.require_no_lockout(&request.force)?;
 
     // While approvals are on, this takes effect without one, so the caller needs an approver's second factor.
     if is_reviewed {

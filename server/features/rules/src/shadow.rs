@@ -17,7 +17,7 @@ pub(super) async fn start(context: &Context<'_>, id: &str) -> Result<ApiResponse
     context.input(&START_SHADOW)?;
 
     let changes = read::proposal(context, id)?.changes;
-    CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, changes).await?.require_valid(true)?;
+    CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, changes).await?.require_valid()?;
     context.write_no_content(|draft| shadow::start(draft, id)).await
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{RunsOn, Stop, repeat};
@@ -24,24 +25,25 @@ const LOOK_MAX: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks that the destination has no backup. With `initialize` or `backup.guard_init`, that holds for every client, and
-/// the destination must answer. Otherwise it holds for a client that `is_guarded`, and for the backups that are found.
+/// the destination must answer. Otherwise it holds for the backups that are found, unless that harm is `accepted`.
 ///
 /// # Errors
 /// It has one, or cannot be listed.
-pub async fn check(app: &App, is_guarded: bool) -> Result<(), Refusal> {
+pub async fn check(app: &App, accepted: &Accepted) -> Result<(), Refusal> {
     let Some(location) = &app.config.backup.destination else { return Ok(()) };
     if !app.config.backup.guard_init && app.config.initialize.is_empty() {
-        if is_guarded {
-            look(app).await;
+        if accepted.covers(HarmKind::Mistake) {
+            return Ok(());
         }
-        if is_guarded && has_backups(app) {
-            return Err(Refusal::harm(&format!(
-                "{location} has backups of a cluster, and an empty one would take its place\n\
-                 if all its nodes are lost: keyward operator restore {location}\n\
-                 for a new cluster, set another backup.destination"
-            )));
-        }
-        return Ok(());
+        look(app).await;
+        let finding = has_backups(app).then(|| {
+            let text = format!("{location} has backups of a cluster, and an empty one would take its place");
+            Finding::new(HarmKind::Mistake, text).remedy(format!(
+                "if all its nodes are lost, run `keyward operator restore {location}`; for a new cluster, set another \
+                 backup.destination"
+            ))
+        });
+        return Refusal::unless_accepted(accepted, Vec::from_iter(finding));
     }
 
     match list(app, location).await {

@@ -5,6 +5,7 @@ pub mod raft;
 use std::time::Duration;
 
 use keyward_api::cluster::{self as api, Formats, JoinToken, Members};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::routes::cluster::{
     CREATE_JOIN_TOKEN, LIST_CLUSTER_MEMBERS, PROMOTE_CLUSTER_MEMBER, REMOVE_CLUSTER_MEMBER, ROTATE_NODE_CA,
 };
@@ -93,7 +94,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, node| {
             Box::pin(async move {
                 let force = context.input(&REMOVE_CLUSTER_MEMBER)?.force;
-                remove(context, number(context, node)?, force).await
+                remove(context, number(context, node)?, &force).await
             })
         }),
         ..MEMBER.serving(&REMOVE_CLUSTER_MEMBER)
@@ -105,7 +106,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, node| {
             Box::pin(async move {
                 let force = context.input(&PROMOTE_CLUSTER_MEMBER)?.force;
-                promote(context, number(context, node)?, force).await
+                promote(context, number(context, node)?, &force).await
             })
         }),
         ..MEMBER.serving(&PROMOTE_CLUSTER_MEMBER)
@@ -466,7 +467,7 @@ fn describe(
     }
 }
 
-async fn remove(context: &Context<'_>, number: u64, force: bool) -> Result<ApiResponse, Refusal> {
+async fn remove(context: &Context<'_>, number: u64, accepted: &Accepted) -> Result<ApiResponse, Refusal> {
     name_in_audit(context, number)?;
     let app = &context.worker.app;
     if number == app.cluster.number() {
@@ -483,11 +484,10 @@ async fn remove(context: &Context<'_>, number: u64, force: bool) -> Result<ApiRe
 
         // Checked in the transaction, where removals are ordered: Raft still counts a member that was just removed.
         let rows: Vec<u64> = rows::draft_nodes(draft)?.into_iter().map(|(number, _)| number).collect();
-        if !force && breaks_quorum(number, app.cluster.number(), &rows, &app.barrier.node().members()) {
-            return Err(Refusal::malformed(
-                "too few of the remaining voters are reachable: the cluster would stop\n\
-                 bring another one back first, or remove this one with `force`",
-            ));
+        if breaks_quorum(number, app.cluster.number(), &rows, &app.barrier.node().members()) {
+            let text = "too few of the remaining voters are reachable, so the cluster would stop";
+            let finding = Finding::new(HarmKind::LocksOut, text).remedy("bring another one back first");
+            Refusal::unless_accepted(accepted, vec![finding])?;
         }
 
         seal::remove_node(draft, row.node, &row.name)?;
@@ -533,7 +533,7 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
     left.iter().filter(is_reachable).count() <= left.len() / 2
 }
 
-async fn promote(context: &Context<'_>, number: u64, force: bool) -> Result<ApiResponse, Refusal> {
+async fn promote(context: &Context<'_>, number: u64, accepted: &Accepted) -> Result<ApiResponse, Refusal> {
     name_in_audit(context, number)?;
     let node = context.worker.app.barrier.node();
     let members = node.members();
@@ -557,13 +557,11 @@ async fn promote(context: &Context<'_>, number: u64, force: bool) -> Result<ApiR
 
     let autopilot = Autopilot::load(context.reader())?;
     if member.role == Role::Learner
-        && !force
         && let Some(reason) = obstacle(&autopilot, member, committed)
     {
-        return Err(Refusal::malformed(format!(
-            "this node is unreachable or far behind, so it could not vote: {reason}\n\
-             wait until it has caught up (`keyward operator members`), or give force=true"
-        )));
+        let finding = Finding::new(HarmKind::LocksOut, "this node is unreachable or far behind, so it could not vote")
+            .remedy(format!("{reason}\nwait until it has caught up (`keyward operator members`)"));
+        Refusal::unless_accepted(accepted, vec![finding])?;
     }
 
     context.audit_before_effect().await?;

@@ -5,6 +5,7 @@
 //! Loosening needs an approval itself, unless the holders of a seal's keys do it.
 
 use keyward_api::approvals::{Config, ConfigChange};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::routes::approvals::{GET_APPROVAL_SETTINGS, SET_APPROVAL_SETTINGS};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::Refusal;
@@ -58,8 +59,12 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     Ok(response)
 }
 
+fn lockout(shortage: &str) -> Finding {
+    Finding::new(HarmKind::LocksOut, shortage).remedy("add approvers first")
+}
+
 async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let ConfigChange { approvals, require_mfa, memberships, break_glass_approvers: group, force: is_forced } =
+    let ConfigChange { approvals, require_mfa, memberships, break_glass_approvers: group, force } =
         context.input(&SET_APPROVAL_SETTINGS)?;
     if approvals > Some(APPROVALS_MAX) {
         return Err(Refusal::malformed(format!("`approvals` must be from 0 to {APPROVALS_MAX}")));
@@ -70,6 +75,8 @@ async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Some(count @ 1..) => shortage(context.worker, count).await?,
         _ => None,
     };
+    let is_forced =
+        force.covers(HarmKind::LocksOut) || shortage.as_deref().is_some_and(|it| force.accepts(&lockout(it)));
     let caller = Person::of(context)?;
 
     // Turning approvals on ends the notes from setting up the team, if that leaves enough independent approvers.
@@ -103,10 +110,9 @@ async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
         // With too few approvers a change may never be approved, even the one that would lower this number again.
         if approvals > before.approvals
-            && !is_forced
             && let Some(shortage) = &shortage
         {
-            return Err(Refusal::malformed(format!("{shortage}; nothing was changed: add approvers, or use `force`")));
+            Refusal::unless_accepted(&force, vec![lockout(shortage)])?;
         }
 
         end_notes(draft, &before, &ending)?;

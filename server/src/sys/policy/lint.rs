@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::policies::AclWarnings;
 use keyward_api::routes::policies::LINT_ACL_POLICY;
 use keyward_cedar::Action;
@@ -61,13 +62,14 @@ pub(super) fn warnings(context: &Context<'_>, name: &str, policy: &Policy) -> Re
     }
 
     let templates = policy.rules.iter().filter_map(|rule| keyward_policy::template::warning(&rule.path));
-    let of_paths = faults(&tables.mounts, policy, Capabilities::NONE).into_iter().chain(templates).take(WARNINGS_MAX);
+    let at_fault = faults(&tables.mounts, policy, Capabilities::NONE);
+    let of_paths = at_fault.iter().map(ToString::to_string).chain(templates).take(WARNINGS_MAX);
     Ok(of_paths.chain(found.into_iter().take(OVERRULED_MAX)).collect())
 }
 
 /// The faults of the paths that have the capabilities `having`. A path is not at fault if the policy also has the right
 /// spelling: it may be meant for both versions of an engine.
-pub(super) fn faults(mounts: &MountTable, policy: &Policy, having: Capabilities) -> Vec<String> {
+pub(super) fn faults(mounts: &MountTable, policy: &Policy, having: Capabilities) -> Vec<Finding> {
     let mut granted = HashMap::new();
     for rule in &policy.rules {
         let all = granted.entry(rule.path.as_str()).or_insert(Capabilities::NONE);
@@ -77,13 +79,14 @@ pub(super) fn faults(mounts: &MountTable, policy: &Policy, having: Capabilities)
     let found = policy.rules.iter().filter(|rule| rule.capabilities.contains(having)).filter_map(|rule| {
         let path = rule.path.strip_prefix('/').unwrap_or(&rule.path);
         let (cause, spelling) = fault(mounts, path, rule.capabilities)?;
+        let finding = Finding::new(HarmKind::Mistake, format!("path \"{path}\" {cause}"));
         match spelling {
             Some(right) if granted.get(right.as_str()).is_some_and(|all| all.contains(rule.capabilities)) => None,
-            Some(right) => Some(format!("path \"{path}\" {cause}: write \"{right}\"")),
-            None => Some(format!("path \"{path}\" {cause}")),
+            Some(right) => Some(finding.remedy(format!("write \"{right}\""))),
+            None => Some(finding),
         }
     });
-    found.take(WARNINGS_MAX).collect()
+    found.collect()
 }
 
 /// The reason why a path has no effect, and the path that was probably meant.

@@ -146,7 +146,8 @@ impl<'a> PolicyParams<'a> {
 
         let tables = context.worker.tables()?;
         if context.request.is_guarded() {
-            Refusal::unless_harmless(lint::faults(&tables.mounts, &parsed, Capabilities::DENY))?;
+            let faults = lint::faults(&tables.mounts, &parsed, Capabilities::DENY);
+            Refusal::unless_accepted(&context.request.accepted(), faults)?;
         }
         if let Some(text) = &text {
             tables.offer_policy(text.clone(), parsed);

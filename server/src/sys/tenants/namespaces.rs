@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
@@ -124,13 +125,14 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
 
 /// `tenant delete` shows what a tenant holds, and needs consent. This path does not.
 fn ensure_empty(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
-    match counts(context, name, &[Status::Active, Status::Suspended])?.secrets {
-        0 => Ok(()),
-        count => Err(Refusal::harm(&format!(
-            "the namespace has secrets, users or keys ({count}), which would be destroyed\n\
-             to keep them and only stop its use: keyward tenant suspend {name}"
-        ))),
+    let count = counts(context, name, &[Status::Active, Status::Suspended])?.secrets;
+    if count == 0 {
+        return Ok(());
     }
+    let text = format!("the namespace has secrets, users or keys ({count}), which would be destroyed");
+    let finding = Finding::new(HarmKind::Erases, text)
+        .remedy(format!("to keep them and only stop its use, run `keyward tenant suspend {name}`"));
+    Refusal::unless_accepted(&context.request.accepted(), vec![finding])
 }
 
 /// Only the root namespace has others below it.

@@ -3,7 +3,7 @@ use std::rc::Rc;
 use http::HeaderValue;
 use keyward_core::pipeline::pep;
 
-use crate::testing::{on_a_node, request, send_request};
+use crate::testing::{execute_request, on_a_node, request, send_request};
 
 #[test]
 fn last_root_token_is_protected_on_request() {
@@ -34,5 +34,25 @@ fn last_root_token_is_protected_on_request() {
             204,
             "no protection without the header"
         );
+    });
+}
+
+#[test]
+fn a_refusal_lists_all_harm_and_a_kind_accepts_only_its_own() {
+    on_a_node(async |worker, _| {
+        let lasting = r#"{"policies":["default"],"period":"24h"}"#;
+        assert_eq!(send_request(worker, "root", "POST", "auth/token/create", lasting).await.0, 200);
+        let revoke = async |force: &'static str| {
+            let mut req = request(worker, "root", "PUT", "auth/token/revoke-self", "{}");
+            req.headers.insert(keyward_api::error::GUARD_HEADER, HeaderValue::from_static("true"));
+            req.headers.insert(keyward_api::outcome::FORCE_HEADER, HeaderValue::from_static(force));
+            let (status, body) = execute_request(worker, req).await;
+            let findings = body["findings"].as_array().into_iter().flatten();
+            (status, findings.map(|finding| finding["kind"].as_str().unwrap()).collect::<Vec<_>>().join(","))
+        };
+
+        assert_eq!(revoke("drops").await, (409, "locks-out,in-use".to_owned()));
+        assert_eq!(revoke("locks-out").await, (409, "in-use".to_owned()));
+        assert_eq!(revoke("locks-out, in-use").await, (204, String::new()));
     });
 }

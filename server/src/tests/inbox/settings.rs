@@ -15,8 +15,9 @@ fn turning_approvals_on_needs_enough_approvers_or_force() {
         let bob = person(worker, "bob", &[], &["team"], false).await;
         assert_eq!(post(worker, &alice.token, CONFIG, json!({"approvals": 1})).await.0, 403);
         assert_eq!(get(worker, &bob.token, CONFIG).await.0, 403);
+        assert_refused(post(worker, "root", CONFIG, json!({"approvals": 1})).await, 409, "the server knows 1");
         for (body, text) in [
-            (json!({"approvals": 1}), "the server knows 1"),
+            (json!({"approvals": 1, "force": ["lockout"]}), "`force` must be true, false or a list of drops"),
             (json!({"approvals": 6, "force": true}), "from 0 to 5"),
             (json!({"approvals": -1}), "`approvals` must be a whole number from 0"),
             (json!({"aprovals": 1}), "unknown parameter"),
@@ -29,8 +30,11 @@ fn turning_approvals_on_needs_enough_approvers_or_force() {
         let on = json!({"approvals": 1, "memberships": false, "break_glass_approvers": "team "});
         let enabled = done(worker, "root", CONFIG, on).await;
         assert!(enabled["warnings"].is_null() && enabled["data"]["enabled_at"].is_string(), "{enabled}");
-        assert_refused(post(worker, "root", CONFIG, json!({"approvals": 2})).await, 400, "needs 3 persons");
-        let forced = done(worker, "root", CONFIG, json!({"approvals": 2, "force": true})).await;
+        let refused = post(worker, "root", CONFIG, json!({"approvals": 2, "force": ["drops"]})).await;
+        let finding = refused.1["findings"][0].clone();
+        assert_refused(refused, 409, "needs 3 persons");
+        assert_eq!(finding["kind"], "locks-out");
+        let forced = done(worker, "root", CONFIG, json!({"approvals": 2, "force": [finding["id"]]})).await;
         assert!(forced["warnings"][0].as_str().unwrap().contains("needs 3 persons"), "{forced}");
         assert_eq!(get(worker, "root", CONFIG).await.1["data"], forced["data"]);
         assert_eq!(forced["data"]["break_glass_approvers"], "team");

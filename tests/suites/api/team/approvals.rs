@@ -320,11 +320,11 @@ fn an_open_or_repeated_invitation_makes_no_second_approver() {
     let server = Server::dev();
     let mut olga = administrator(&mut server.client(), "olga");
     invite(&mut olga, &json!({ "name": "omar", "admin": true }));
-    refused(enable(&mut olga), 400, "too few approvers");
+    refused(enable(&mut olga), 409, "too few approvers");
 
     let again = data(olga.post("sys/people/omar/invite", &json!({})));
     accept(&mut olga.with_token(again["invitation"].as_str().unwrap())).expect(200);
-    refused(enable(&mut olga), 400, "too few approvers");
+    refused(enable(&mut olga), 409, "too few approvers");
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn an_administrator_who_was_added_later_does_not_approve_for_the_inviter() {
     team.approve(&id);
     accept(&mut invite(&mut team.olga, &person)).expect(200);
     let mut ben = log_in(&team.olga, "auth/userpass/login/ben", &json!({ "password": PASSWORD }));
-    refused(team.olga.post(CONFIG, &json!({ "approvals": 2 })), 400, "too few approvers");
+    refused(team.olga.post(CONFIG, &json!({ "approvals": 2 })), 409, "too few approvers");
 
     let id = team.held("sys/people/olga", &json!({ "join": ["operators"] }));
     assert_eq!(data(ben.get(&format!("sys/approvals/{id}")))["may_approve"], false);

@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -45,7 +46,7 @@ pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let render = |warning: Option<String>| Ok(ApiResponse::no_content().and_warn(Vec::from_iter(warning)));
     let decide = |draft: &mut Draft<'_>| {
         if context.request.is_guarded() {
-            ensure_no_loss(draft, mount, name)?;
+            Refusal::unless_accepted(&context.request.accepted(), losses(draft, mount, name)?)?;
         }
         if let Some(change) = approval::removal(draft, context.mount()?, name)? {
             changes::gate(draft, context.authorizer()?, &change)?;
@@ -55,24 +56,21 @@ pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
     context.write_with_response(decide, render).await
 }
 
-fn ensure_no_loss(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
-    let Some(found) = CONNECTIONS.get(draft, mount, name)?.filter(|it| !it.is_deleted) else { return Ok(()) };
+fn losses(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Vec<Finding>, Refusal> {
+    let Some(found) = CONNECTIONS.get(draft, mount, name)?.filter(|it| !it.is_deleted) else { return Ok(Vec::new()) };
 
-    let mut harms = Vec::new();
+    let mut findings = Vec::new();
     let roles = count_roles(draft, mount, name)?;
     if roles > 0 {
-        harms.push(format!(
-            "roles use this connection ({roles}): delete them first with `keyward database delete-role`"
-        ));
+        let finding = Finding::new(HarmKind::Breaks, format!("roles use this connection ({roles})"));
+        findings.push(finding.remedy("delete them first with `keyward database delete-role`"));
     }
     if found.is_rotated || !found.candidates.is_empty() {
-        harms.push(
-            "only Keyward knows the password of this connection's administrator, and would delete it\n\
-             give that account a password in the database, and store it with `keyward database connect` first"
-                .to_owned(),
-        );
+        let text = "only Keyward knows the password of this connection's administrator, and would delete it";
+        let remedy = "give that account a password in the database, and store it with `keyward database connect` first";
+        findings.push(Finding::new(HarmKind::Erases, text).remedy(remedy));
     }
-    if harms.is_empty() { Ok(()) } else { Err(Refusal::harm(&harms.join("\n"))) }
+    Ok(findings)
 }
 
 /// Counts the dynamic and the static roles of a connection.

@@ -1,5 +1,6 @@
 //! Reads, lists, writes and resets connections.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -94,10 +95,13 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
         if context.request.is_guarded() && !before.is_deleted && place(&before) != place(&connection) {
             let roles = delete::count_roles(draft, mount, name)?;
             if roles > 0 {
-                return Err(Refusal::harm(&format!(
+                let text = format!(
                     "the roles of the connection {name:?} ({roles}) would use another host or database, which may lack \
-                     their accounts\nfor a further database, choose another name"
-                )));
+                     their accounts"
+                );
+                let finding =
+                    Finding::new(HarmKind::Breaks, text).remedy("for a further database, choose another name");
+                Refusal::unless_accepted(&context.request.accepted(), vec![finding])?;
             }
         }
     }

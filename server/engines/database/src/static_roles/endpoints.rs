@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use keyward_api::outcome::HarmKind;
 use keyward_approvals::changes::{self, Change};
 use keyward_core::authorization::secret::Read;
 use keyward_core::error::Refusal;
@@ -135,7 +136,7 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     };
 
     if !locked.role.is_abandoned() {
-        if context.request.is_guarded() {
+        if !context.request.accepted().covers(HarmKind::InUse) {
             Box::pin(locked.ensure_unused(context)).await?;
         }
         let summary =

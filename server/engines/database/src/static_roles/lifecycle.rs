@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use keyward_api::Hidden;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -76,8 +77,9 @@ async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<
         settings.skip_import_rotation = connection.skip_static_role_import_rotation;
     }
 
-    if context.request.is_guarded() && settings.member_of.is_none() && !settings.skip_import_rotation {
-        Box::pin(ensure_no_sessions(&link::open(worker, mount, &settings).await?, &settings)).await?;
+    let replaces_password = settings.member_of.is_none() && !settings.skip_import_rotation;
+    if replaces_password && !context.request.accepted().covers(HarmKind::InUse) {
+        Box::pin(ensure_no_sessions(context, &link::open(worker, mount, &settings).await?, &settings)).await?;
     }
 
     if !settings.rotation_statements.is_empty() || settings.member_of.is_some() {
@@ -133,18 +135,18 @@ async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<
 }
 
 /// The programs of an existing user have a password that the role is about to replace.
-async fn ensure_no_sessions(database: &Database, settings: &Settings) -> Result<(), Refusal> {
+async fn ensure_no_sessions(context: &Context<'_>, database: &Database, settings: &Settings) -> Result<(), Refusal> {
     let user = &settings.username;
     let evidence = match database.sessions(user).await {
         Ok(0) => return Ok(()),
-        Ok(count) => format!("has open connections ({count})"),
-        Err(error) if error.is_definite() => format!("may be in use ({error})"),
+        Ok(count) => format!("it has open connections ({count})"),
+        Err(error) if error.is_definite() => format!("it may be in use ({error})"),
         Err(error) => return Err(Halt::from(error).into_refusal(SETTING_FAILED)),
     };
-    Err(Refusal::harm(&format!(
-        "user {user:?} {evidence}, and its programs could not log in again with their password\n\
-         stop them first, or move them to new users: keyward database role NAME -member-of=ROLE"
-    )))
+    let text = format!("the programs of user {user:?} could not log in again with their password");
+    let remedy =
+        format!("{evidence}\nstop them first, or move them to new users: keyward database role NAME -member-of=ROLE");
+    Refusal::unless_accepted(&context.request.accepted(), vec![Finding::new(HarmKind::InUse, text).remedy(remedy)])
 }
 
 /// Users to create must not exist, or somebody else's account would be dropped with the role. An existing user whose
@@ -281,10 +283,9 @@ impl Locked<'_> {
         }
 
         let loss = if self.role.created_users.is_empty() { "password would be lost" } else { "users would be dropped" };
-        Err(Refusal::harm(&format!(
-            "the role is in use, and its {loss}: {}\nremove its programs first, or give them another role",
-            evidence.join("; ")
-        )))
+        let finding = Finding::new(HarmKind::InUse, format!("the role is in use, and its {loss}"))
+            .remedy(format!("{}\nremove its programs first, or give them another role", evidence.join("; ")));
+        Refusal::unless_accepted(&context.request.accepted(), vec![finding])
     }
 
     /// Drops the users that were created for the role, and removes it. Once begun, the job continues this.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::routes::execute::{
     REMOVE_EGRESS_RULES, REMOVE_EGRESS_RULES_AT_PATH, SET_EGRESS_RULES, SET_EGRESS_RULES_AT_PATH,
 };
@@ -68,8 +69,9 @@ async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<Ap
     let mut shown = status_after(context, mount, path, Some(&list))?;
     shown.warnings.extend(warnings);
     // An empty list is a revocation, and says what it does.
-    if before.is_none() && !list.rules.is_empty() && !force {
-        ensure_inherited_stay(worker, mount, &list, shown.inherited.is_some())?;
+    if before.is_none() && !list.rules.is_empty() {
+        let ended = ended_rules(worker, mount, &list, shown.inherited.is_some())?;
+        Refusal::unless_accepted(&force, Vec::from_iter(ended))?;
     }
 
     let decide = |draft: &mut Draft<'_>| {
@@ -95,29 +97,34 @@ async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<Ap
 }
 
 /// Only the nearest list applies, so a path's first one ends the rules of its folder that it does not repeat.
-fn ensure_inherited_stay(worker: &Worker, mount: &Mount, new: &StoredList, shows_names: bool) -> Result<(), Refusal> {
-    let Some(folder) = inherited(worker, mount, &new.path)? else { return Ok(()) };
+fn ended_rules(
+    worker: &Worker,
+    mount: &Mount,
+    new: &StoredList,
+    shows_names: bool,
+) -> Result<Option<Finding>, Refusal> {
+    let Some(folder) = inherited(worker, mount, &new.path)? else { return Ok(None) };
     let excluded = authors::excluded(worker, &folder, mount, &new.path)?;
     let is_repeated = |old: &Rule| new.rules.iter().any(|rule| Rule { id: old.id.clone(), ..rule.clone() } == *old);
     let ended = folder.rules.iter().filter(|old| !excluded.iter().any(|id| *id == old.id) && !is_repeated(old));
     let ended: Vec<_> = ended.map(|old| Destination::of(old).to_string()).collect();
     if ended.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
 
     let path = format!("{}{}", mount.path, new.path);
+    let finding = |source: &str| {
+        Finding::new(HarmKind::Drops, format!("rules of its own would end those that {path} has from {source}"))
+    };
     if !shows_names {
-        return Err(Refusal::harm(&format!("rules of its own would end those that {path} has from its folder")));
+        return Ok(Some(finding("its folder").remedy("have the destination allowed to that folder")));
     }
-    Err(Refusal::harm(&format!(
-        "rules of its own would end those that {path} has from {}{}: {}\n\
-         allow the destination to that folder, or copy its rules first: \
-         keyward egress list {name} -format=json | keyward egress allow {name} -file=-",
-        mount.path,
-        folder.path,
-        ended.join(", "),
+    let remedy = format!(
+        "allow the destination to that folder, or copy its rules first with \
+         `keyward egress list {name} -format=json | keyward egress allow {name} -file=-`",
         name = quoted(&path)
-    )))
+    );
+    Ok(Some(finding(&format!("{}{} ({})", mount.path, folder.path, ended.join(", "))).remedy(remedy)))
 }
 
 async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiResponse, Refusal> {

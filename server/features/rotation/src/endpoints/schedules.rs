@@ -87,7 +87,7 @@ async fn set(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         key,
         is_preview: request.preview,
         changes,
-        force: request.force,
+        force: request.force.clone(),
         settings: request.into_settings(),
     };
     respond(&routes::SET_SCHEDULE, &schedules::set(context, &mount, &path, new).await?)
@@ -113,7 +113,7 @@ pub async fn change_at(context: &Context<'_>, mount: &Arc<Mount>, path: &str) ->
         key: None,
         is_preview: request.preview,
         changes,
-        force: request.force,
+        force: request.force.clone(),
         settings: request.into_settings(),
     };
     respond(&routes::SET_SECRET_SCHEDULE, &schedules::set(context, mount, path, new).await?)

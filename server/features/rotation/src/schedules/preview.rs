@@ -7,6 +7,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::schedules::{Schedule, Settings};
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
@@ -21,20 +22,18 @@ use super::walk::{self, BATCH, Walk};
 
 /// Secrets and folders that one preview examines.
 const EXAMINED_MAX: usize = 1000;
-/// Losses that a refusal names.
-const NAMED_MAX: usize = 10;
 const UNNAMED: &str = "a random value would replace a key that is not named";
 const IDLE: &str = "this schedule names no key and no hook, so it rotates nothing: its secrets only become due";
 const PARTIAL: &str = "not all of its secrets are listed here: see `keyward report rotations -by=secret`";
 
-/// Adds the secrets that the schedule will rotate, its losses, and a warning for each secret that it skips.
+/// Adds the secrets that the schedule will rotate, and a warning for each secret that it skips. Returns its losses.
 pub(super) async fn add(
     caller: Authorizer<'_>,
     mount: &Arc<Mount>,
     loaded: &Rc<Loaded>,
     stored: &[rows::Schedule],
     shown: &mut Schedule,
-) -> Result<(), Refusal> {
+) -> Result<Vec<Finding>, Refusal> {
     let worker = caller.worker();
     let top = &loaded.schedule.path;
     let visibility = Visibility::new(caller);
@@ -43,17 +42,19 @@ pub(super) async fn add(
         shown.warnings.push("keys with schedules of their own are still rotated: pause each as `PATH#KEY`".to_owned());
     }
 
+    let mut losses = Vec::new();
     let dropped = dropped_keys(&loaded.schedule, stored);
     if !dropped.is_empty() && !loaded.rules.paused {
         let names = if visibility.of(mount, top)?.is_some() { dropped.join(", ") } else { "other keys".to_owned() };
-        shown.losses.push(format!("this drops the schedule of {names}: to keep both, set each as `PATH#KEY`"));
+        let loss = Finding::new(HarmKind::Drops, format!("this drops the schedule of {names}"));
+        losses.push(loss.remedy("to keep both, set each as `PATH#KEY`"));
     }
     if loaded.rules.timing.is_none() {
-        return Ok(());
+        return Ok(losses);
     }
 
     let replaced = stored.iter().find(|old| old.key == loaded.schedule.key);
-    shown.losses.extend(replaced.and_then(|old| dropped_limits(&loaded.schedule.settings, &old.settings)));
+    losses.extend(replaced.and_then(|old| dropped_limits(&loaded.schedule.settings, &old.settings)));
     // A change of its times adds nothing to what a schedule does already.
     let is_accepted = replaced.is_some_and(|old| names_nothing(&old.settings) && !old.generated_only);
     if super::is_folder(top) && names_nothing(&loaded.schedule.settings) {
@@ -97,7 +98,8 @@ pub(super) async fn add(
                 _ => "KEY".to_owned(),
             };
             let name = format!("{}{path}", mount.path);
-            shown.losses.push(format!("{name}: {UNNAMED}: name it as `{name}#{key}` if that is meant"));
+            let loss = Finding::new(HarmKind::Drops, format!("{name}: {UNNAMED}"));
+            losses.push(loss.remedy(format!("name it as `{name}#{key}` if that is meant")).secret(name));
         }
         let is_visible = visibility.of(mount, path)?.is_some();
         match secret.selection {
@@ -111,14 +113,7 @@ pub(super) async fn add(
     if is_partial {
         shown.warnings.push(PARTIAL.to_owned());
     }
-    Ok(())
-}
-
-/// The refusal of a schedule with these losses.
-pub(super) fn refusal(losses: &[String]) -> Refusal {
-    let mut lines: Vec<_> = losses.iter().take(NAMED_MAX).cloned().collect();
-    lines.extend((losses.len() > NAMED_MAX).then(|| format!("and {} more", losses.len() - NAMED_MAX)));
-    Refusal::harm(&lines.join("\n"))
+    Ok(losses)
 }
 
 /// Whether it has times for rotations, but no key and no hook.
@@ -131,7 +126,7 @@ fn has_hook(settings: &Settings) -> bool {
     settings.hooks.as_ref().is_some_and(|hooks| hooks.apply.is_some())
 }
 
-fn dropped_limits(new: &Settings, old: &Settings) -> Option<String> {
+fn dropped_limits(new: &Settings, old: &Settings) -> Option<Finding> {
     let dropped = [
         old.blackouts.iter().any(|it| !new.blackouts.contains(it)).then_some("a blackout"),
         (old.window.is_some() && new.window.is_none()).then_some("the window"),
@@ -139,7 +134,8 @@ fn dropped_limits(new: &Settings, old: &Settings) -> Option<String> {
     ];
     let dropped = dropped.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     (!dropped.is_empty()).then(|| {
-        format!("this drops {dropped} of the schedule: `keyward rotate schedule set` changes only what is given")
+        Finding::new(HarmKind::Drops, format!("this drops {dropped} of the schedule"))
+            .remedy("`keyward rotate schedule set` changes only what is given")
     })
 }
 

@@ -89,7 +89,7 @@ async fn attempt(steps: &mut Steps<'_>, changes: &[PolicyChange], reason: &str) 
 
 /// An entry only permits, so callers lose no right except the one that they named.
 async fn activate(steps: &Steps<'_>, id: &str) -> Result<Option<String>, Refusal> {
-    steps.call(ACTIVATE_DRAFT.at([id], &ActivationRequest { force: true })).await.map(|_| None)
+    steps.call(ACTIVATE_DRAFT.at([id], &ActivationRequest { force: true.into() })).await.map(|_| None)
 }
 
 fn messages(diagnostics: &[Diagnostic]) -> Vec<String> {

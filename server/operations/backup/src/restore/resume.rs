@@ -1,5 +1,6 @@
 //! Ends the pause, unless the cluster from which the data came is evidently alive.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::restore::Resumed;
 use keyward_api::routes::backups::RESUME_CLUSTER;
 use keyward_core::error::Refusal;
@@ -29,7 +30,7 @@ pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
     let now = app.barrier.now();
     let cluster = BackupStatus::load(context.reader())?.cluster;
-    if request.check_original {
+    if request.check_original && !request.force.covers(HarmKind::InUse) {
         // A running cluster stores a backup in each interval.
         let since = now.plus_seconds(-2 * i64::from(app.config.backup.interval_s)).max(began);
         let mut search = Search::new(context.worker, cluster)?;
@@ -40,13 +41,14 @@ pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal
         };
 
         if let Some(found) = found {
-            return Err(Refusal::malformed(format!(
+            let text = "resumed, this cluster would drop database accounts and rotate passwords that the original's clients use";
+            let remedy = format!(
                 "the original cluster {found}; this one stays paused\n\
-                 resumed, it would drop database accounts and rotate passwords that the original's clients use\n\
                  a remaining node or replica may have later writes: stop it, and see `keyward operator recover -check`\n\
                  if the original is stopped for good, or this copy cannot reach those systems: \
                  keyward operator resume -force"
-            )));
+            );
+            Refusal::unless_accepted(&request.force, vec![Finding::new(HarmKind::InUse, text).remedy(remedy)])?;
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use keyward_api::Hidden;
 use keyward_api::destructions::DestructionReport;
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::restore::{RestoreCheck, RestoreQuery, Restored};
 use keyward_api::routes::backups::{CHECK_RESTORE, RESTORE_CLUSTER};
 use keyward_approvals::changes::{self, Change};
@@ -126,7 +127,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         }
     };
 
-    let may_lose_keys = dry_run || target != Target::Uninitialised || options.force;
+    let accepted = if dry_run || target != Target::Uninitialised { Accepted::ALL } else { options.force.clone() };
     let prepare = move |app: &App, mut unpacked: Unpacked, last: LastState, open_seal: Option<BackupKeys>| {
         let has_right_keys = has_keys && open_seal.is_some();
         let root = open_seal.as_ref().map(|keys| &keys.root);
@@ -135,12 +136,8 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
             Target::SameKeys | Target::AnyKeys => Revocations::of_node(app, &unpacked),
         };
 
-        if let (count @ 1.., false) = (revocations.report.lost_keys_count, may_lose_keys) {
-            return Err(Refusal::harm(&format!(
-                "later versions of transit keys would be lost (keys: {count}), and with them all that they encrypted\n\
-                 restore the newest state, and then turn back only the secrets: \
-                 keyward operator restore -path=MOUNT/PATH -until=TIME DESTINATION"
-            )));
+        if revocations.report.lost_keys_count > 0 {
+            Refusal::unless_accepted(&accepted, vec![lost_keys(revocations.report.lost_keys_count)])?;
         }
 
         let prepared = if dry_run {
@@ -258,6 +255,15 @@ pub fn check_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
         return Err(Refusal::unavailable("this node is not the leader yet; nothing was changed"));
     }
     Ok(())
+}
+
+fn lost_keys(count: usize) -> Finding {
+    let text =
+        format!("later versions of transit keys would be lost (keys: {count}), and with them all that they encrypted");
+    Finding::new(HarmKind::Erases, text).remedy(
+        "restore the newest state, and then turn back only the secrets with \
+         `keyward operator restore -path=MOUNT/PATH -until=TIME DESTINATION`",
+    )
 }
 
 fn needs_force(manifest: &Manifest) -> Refusal {

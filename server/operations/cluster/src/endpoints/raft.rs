@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::outcome::Accepted;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
@@ -181,7 +182,13 @@ async fn remove_peer(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let id = context.params.string("server_id")?.filter(|id| !id.is_empty());
     let Some(id) = id else { return Err(Refusal::malformed("no server id provided")) };
-    remove(context, number(context, &id)?, context.params.flag("force")?).await
+
+    // The quorum is guarded for Vault's clients too.
+    let mut accepted = Accepted::from(context.params.flag("force")?);
+    if context.request.is_guarded() {
+        accepted.add(&context.request.accepted());
+    }
+    remove(context, number(context, &id)?, &accepted).await
 }
 
 fn milliseconds(count: u64) -> String {

@@ -19,7 +19,7 @@ fn replace_and_close(team: &mut Team, incident: &str, names: &[&str]) {
     team.assert_lists(incident, names);
     names.iter().for_each(|name| set(&mut team.olga, name, "VENDOR", FRESH));
 
-    refused(team.olga.post(&format!("{incident}/close"), &json!({})), 400, "stays open");
+    refused(team.olga.post(&format!("{incident}/close"), &json!({})), 409, "stays open");
     let closed = team.revoke_and_close(incident);
     assert!(checklist::open(&closed).is_empty() && closed["warnings"].is_null(), "{closed}");
 }
