@@ -60,10 +60,10 @@ document.addEventListener("readystatechange", () => {
   }
 
   /** Deletes or undeletes the current version of an environment. */
-  async function changeEnvironment(column, address, isForced) {
+  async function changeEnvironment(column, address, accept = "") {
     const version = address === "secret-delete" ? "current" : column.version;
-    const body = parameters(column, { as: "column", version, forced: Boolean(isForced) });
-    const retry = (forces = isForced) => whileBusy(() => changeEnvironment(column, address, forces));
+    const body = parameters(column, { as: "column", version, accept });
+    const retry = (more = accept) => whileBusy(() => changeEnvironment(column, address, more));
     const isDone = await post(column.problem, address, body, retry);
     if (isDone) await refresh([column]);
     return isDone;
@@ -418,6 +418,7 @@ document.addEventListener("readystatechange", () => {
       const reviewed = part.querySelector("[name=reviewed]");
       if (!reviewed) continue;
       body.set("reviewed", reviewed.value);
+      body.set("accept", part.querySelector("[name=accept]")?.value ?? "");
       plans.push({ name: column.name, column, body, question: part.querySelector("[data-confirm]")?.dataset.confirm });
       part.querySelector(".actions").remove();
     }
@@ -448,12 +449,12 @@ document.addEventListener("readystatechange", () => {
     const written = [];
     for (const { column, body } of plans) {
       const part = result.appendChild(element("div", {}, element("h2", {}, column.name)));
-      const force = () => {
+      const force = (accept) => {
         part.remove();
-        body.set("forced", "true");
+        body.set("accept", accept);
         return saveAll([{ column, body }]);
       };
-      const response = await post(part, "secret-save", body, (isForced) => (isForced ? whileBusy(force) : form.requestSubmit()));
+      const response = await post(part, "secret-save", body, (accept) => (accept ? whileBusy(() => force(accept)) : form.requestSubmit()));
       if (!response) {
         refused.push(part);
         continue;

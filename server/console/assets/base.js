@@ -14,7 +14,7 @@
 //   data-copy          On a button: copies the text of the element before it.
 //
 // Events: "keyward:content" on inserted HTML; "keyward:refused" on a form, with the error's `code` and a `retry` function.
-// `retry(true)` repeats a request with the parameter `forced`.
+// `retry(accept)` repeats a request, and accepts the harm that a refusal has listed.
 "use strict";
 
 const keyward = (() => {
@@ -129,8 +129,9 @@ const keyward = (() => {
   }
 
   /** The offer ends with the next input, so that only what was refused can be forced. */
-  function offerForce(notice, retry) {
-    const button = element("button", { type: "button", className: "small danger", onclick: () => retry(true) }, "Force it");
+  function offerForce(harm, retry) {
+    const notice = harm.closest(".notice");
+    const button = element("button", { type: "button", className: "small danger", onclick: () => retry(harm.dataset.accept) }, "Force it");
     const offer = notice.appendChild(element("p", {}, button));
     notice.closest("form")?.addEventListener("input", () => offer.remove(), { once: true });
   }
@@ -166,17 +167,18 @@ const keyward = (() => {
     nameFields(error, form.closest("form") ?? form);
     error.scrollIntoView({ block: "nearest" });
     const code = error.querySelector("[data-code]")?.dataset.code;
-    if (code === "NEEDS_FORCE") offerForce(error.querySelector("[data-code]"), retry);
+    const harm = error.querySelector("[data-accept]");
+    if (harm) offerForce(harm, retry);
     form.dispatchEvent(new CustomEvent("keyward:refused", { bubbles: true, detail: { code, retry } }));
   }
 
-  async function submit(form, button, isForced) {
+  async function submit(form, button, accept) {
     if (form.hasAttribute("aria-busy")) return;
     form.querySelector(":scope > .form-error")?.remove();
     form.setAttribute("aria-busy", "true");
     const address = button?.getAttribute("formaction") ?? form.getAttribute("action");
     const body = new URLSearchParams(new FormData(form, button));
-    if (isForced) body.set("forced", "true");
+    if (accept) body.set("accept", accept);
     const response = await send(address, body).catch(() => null);
     const next = response?.headers.get("X-Keyward-Location");
     if (next) {
@@ -187,7 +189,7 @@ const keyward = (() => {
     const release = () => form.removeAttribute("aria-busy");
     if (!response?.ok) {
       release();
-      return refuse(form, response, (forces = isForced) => submit(form, button, forces));
+      return refuse(form, response, (more = accept) => submit(form, button, more));
     }
     const selector = button?.dataset.target ?? form.dataset.target;
     const target = selector ? document.querySelector(selector) : form.parentElement;

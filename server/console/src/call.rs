@@ -5,13 +5,16 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use keyward_api::error::{Code, Codes, FORCE_SUFFIX, Problem, approval_id, messages};
+use keyward_api::error::{Code, Codes, Problem, approval_id, findings, messages};
+use keyward_api::outcome::Accepted;
 use keyward_api::route::{self, EncodedRequest};
 use keyward_api::unchanged::{UNCHANGED_HEADER, state};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use sha2::{Digest as _, Sha256};
+
+use crate::harm::Harm;
 
 /// Everything but the unreserved characters of RFC 3986.
 pub(crate) const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -28,14 +31,12 @@ pub(crate) struct Call {
     body: Option<String>,
     /// A GET route may not make this call.
     pub(crate) changes: bool,
-    /// Whether Vault's paths are asked to refuse known harm, as Keyward's own routes always do.
-    pub(crate) is_guarded: bool,
 }
 
 impl Call {
     fn new(method: Method, path: &str, changes: bool) -> Self {
         let (query, headers, body) = Default::default();
-        let call = Self { method, path: "/v1/".into(), query, headers, body, changes, is_guarded: changes };
+        let call = Self { method, path: "/v1/".into(), query, headers, body, changes };
         call.path(path)
     }
 
@@ -157,13 +158,14 @@ impl Call {
     }
 
     /// The call with the parameter `force`; `None` if its body is no JSON object.
-    pub(crate) fn with_force(self) -> Option<Self> {
+    pub(crate) fn with_force(self, accepted: &Accepted) -> Option<Self> {
         if self.method == Method::DELETE {
-            return Some(self.query("force", true));
+            return Some(self.query("force", accepted));
         }
+        let force = to_raw_value(accepted).ok()?;
         let mut members: BTreeMap<String, &RawValue> =
             serde_json::from_str(self.body.as_deref().unwrap_or("{}")).ok()?;
-        members.insert("force".to_owned(), serde_json::from_str("true").ok()?);
+        members.insert("force".to_owned(), &force);
         let body = serde_json::to_string(&members).ok()?;
         Some(self.raw_body(body))
     }
@@ -202,6 +204,8 @@ pub(crate) struct Failure {
     pub(crate) hint: String,
     /// The body of the API's response, or null.
     pub(crate) body: Box<Value>,
+    /// The harm for which the change was refused; empty for any other error.
+    pub(crate) harm: Box<Harm>,
 }
 
 pub(crate) const NO_BINDING: &str = "The console has no such key. Use the command line, after: keyward login -bind";
@@ -215,6 +219,7 @@ impl Failure {
             message: message.into(),
             hint: String::new(),
             body: Box::default(),
+            harm: Box::default(),
         }
     }
 
@@ -248,6 +253,7 @@ impl Failure {
         }
 
         let problem = Problem::from_body(&body).unwrap_or_default();
+        let harm = Box::new(Harm::of(findings(&codes, &body)));
         let text = messages(&body).join("\n");
 
         // Vault's API joins several errors as "2 errors occurred:", followed by a list.
@@ -257,12 +263,14 @@ impl Failure {
         // The API redirects a path that is not in its clean form.
         let (status, message) = match (status.is_redirection(), lines.is_empty()) {
             (true, _) => (StatusCode::BAD_REQUEST, "A path cannot have an empty part, \".\" or \"..\".".to_owned()),
+            _ if !harm.is_empty() => (status, "This would do harm, so it was not done.".to_owned()),
             (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),
-            (false, false) => (status, lines.join("; ").replace(FORCE_SUFFIX, ". Nothing was changed.")),
+            (false, false) => (status, lines.join("; ")),
         };
         let needs_binding = codes.is(Code::NEEDS_BOUND_TOKEN);
         let hint = if needs_binding { NO_BINDING.to_owned() } else { problem.hint.unwrap_or_default() };
-        Self { status, code: codes.code.unwrap_or_default(), cause: codes.cause, message, hint, body: Box::new(body) }
+        let body = Box::new(body);
+        Self { status, code: codes.code.unwrap_or_default(), cause: codes.cause, message, hint, body, harm }
     }
 
     /// Whether the API has sent this code or cause.
@@ -302,8 +310,9 @@ impl Failure {
         self.is(Code::OVERTAKEN)
     }
 
-    pub(crate) fn needs_force(&self) -> bool {
-        self.is(Code::NEEDS_FORCE)
+    /// The harm for which the change was refused, if that is the cause.
+    pub(crate) fn found_harm(&self) -> Option<&Harm> {
+        (!self.harm.is_empty()).then_some(&*self.harm)
     }
 
     /// The server does not accept the token, which ends a session.
@@ -342,10 +351,11 @@ mod tests {
 
     #[test]
     fn force_keeps_the_other_members_exactly() {
-        let forced = |call: Call| call.with_force().unwrap().into_request(None).ok().unwrap();
+        let accepted: Accepted = "drops,0123456789ab".parse().unwrap();
+        let forced = |call: Call| call.with_force(&accepted).unwrap().into_request(None).ok().unwrap();
         let call = Call::post("bulk").raw_body(r#"{"force":false,"n":1.10}"#.to_owned());
-        assert_eq!(forced(call).body(), r#"{"force":true,"n":1.10}"#);
-        assert_eq!(forced(Call::delete("a")).uri(), "/v1/a?force=true");
+        assert_eq!(forced(call).body(), r#"{"force":["drops","0123456789ab"],"n":1.10}"#);
+        assert_eq!(forced(Call::delete("a")).uri(), "/v1/a?force=drops%2C0123456789ab");
     }
 
     #[test]

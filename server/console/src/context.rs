@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keyward_api::error::GUARD_HEADER;
+use keyward_api::outcome::{Accepted, FORCE_HEADER};
 use keyward_api::questions::ExplainRequest;
 use keyward_api::route;
 use keyward_api::routes::policies::EXPLAIN_DECISION;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::Server;
 use crate::call::{Call, Failure};
+use crate::harm::ACCEPT;
 use crate::session::Session;
 use crate::view::Link;
 
@@ -98,6 +100,11 @@ impl Context {
         !self.param(name).is_empty()
     }
 
+    /// The harm that the person has seen in a review or a refusal, and accepts.
+    pub(crate) fn accepted(&self) -> Result<Accepted, Failure> {
+        self.param(ACCEPT).parse().map_err(|_| Failure::invalid("The form accepts harm of an unknown kind."))
+    }
+
     /// A request header; empty if it is absent or not text.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
@@ -149,20 +156,29 @@ impl Context {
         Ok(serde_json::from_slice(&self.send_raw(call).await?).unwrap_or_default())
     }
 
-    /// Like [`Self::send`], but returns the body as it came. With the parameter `forced`, known harm is accepted.
+    /// Like [`Self::send`], but returns the body as it came. A change accepts only [`Self::accepted`].
     pub(crate) async fn send_raw(&self, call: Call) -> Result<Bytes, Failure> {
         let token = self.session.as_ref().map(Session::token);
-        let is_forced = self.param("forced") == "true";
-        let guard = if call.is_guarded && !is_forced { "true" } else { "" };
-        let call = call.in_tenant(self.tenant())?.header(GUARD_HEADER, guard)?;
+        let mut call = call.in_tenant(self.tenant())?;
+        let accepted = if call.changes { self.accepted()? } else { Accepted::NONE };
+        if call.changes {
+            call = call.header(GUARD_HEADER, if accepted.is_all() { "false" } else { "true" })?;
+        }
+        if !accepted.is_none() {
+            call = call.header(FORCE_HEADER, &accepted.to_string())?;
+        }
 
-        // Only a refusal shows that a route has the parameter `force`.
-        let spare = is_forced.then(|| call.clone());
+        // A route that refuses what the header accepts has the parameter `force` in its place.
+        let spare = (!accepted.is_none()).then(|| call.clone());
         let mut result = self.exchange(token, call).await;
-        if result.as_ref().is_err_and(Failure::needs_force)
-            && let Some(forced) = spare.and_then(Call::with_force)
+        let harm = result.as_ref().err().and_then(Failure::found_harm);
+        if harm.is_some_and(|harm| harm.findings.iter().all(|finding| accepted.accepts(finding)))
+            && let Some(forced) = spare.and_then(|call| call.with_force(&accepted))
         {
             result = Box::pin(self.exchange(token, forced)).await;
+        }
+        if let Err(failure) = &mut result {
+            failure.harm.earlier = accepted;
         }
 
         if token.is_some() && result.as_ref().is_err_and(Failure::is_invalid_token) {

@@ -9,6 +9,7 @@ mod context;
 mod cookies;
 mod duration;
 mod export;
+mod harm;
 mod navigation;
 mod pages;
 mod paging;

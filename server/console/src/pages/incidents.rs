@@ -102,7 +102,7 @@ async fn step(context: &Context) -> Outcome {
         }
         "lift" => routes::LIFT_INCIDENT_BLOCK.at(id, &api::Comment { reason }),
         "close" => {
-            let request = api::Closing { force: context.given("force").is_some(), revoked: Vec::new(), reason };
+            let request = api::Closing { force: context.has("force").into(), revoked: Vec::new(), reason };
             routes::CLOSE_INCIDENT.at(id, &request)
         }
         _ => return Err(Failure::invalid("An incident has no such step.")),

@@ -1,6 +1,7 @@
 //! A draft of rules: its effects, its replay, and its way into force.
 
 use askama::Template;
+use keyward_api::outcome::Accepted;
 use keyward_api::policies::Draft;
 use keyward_api::policy_steps::{ActivationRequest, ReplayRequest, SubmissionRequest};
 use keyward_api::replay::Replay;
@@ -129,7 +130,7 @@ pub(super) async fn advance(context: &Context, id: &str) -> Outcome {
             Ok(Reply::done(link(id), "The change waits for approval. It is not in force."))
         }
         "activate" => {
-            let body = ActivationRequest { force: context.param("force") == "true" };
+            let body = ActivationRequest { force: Accepted::NONE };
             let done = context.call(ACTIVATE_DRAFT.at([id], &body)).await.map_err(reworded)?;
             Ok(Reply::done(Link::to("rules"), format!("Version {} of the rules is in force.", done.version)))
         }

@@ -106,12 +106,7 @@ pub(super) async fn save(context: &Context) -> Outcome {
     outcome
 }
 
-/// Rewords the refusals that a person can resolve in the form.
+/// Rewords the refusal that a person can resolve in the form.
 pub(super) fn reworded(failure: Failure) -> Failure {
-    match Code::parse(&failure.code) {
-        Some(Code::POLICY_VERSION_CONFLICT) => conflict(),
-        Some(Code::POLICY_NEEDS_FORCE) => Failure::invalid("You would lose rights yourself. Nothing was changed.")
-            .with_hint("To go on anyway, tick the box that accepts this."),
-        _ => failure,
-    }
+    if failure.is(Code::POLICY_VERSION_CONFLICT) { conflict() } else { failure }
 }

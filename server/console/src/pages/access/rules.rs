@@ -1,6 +1,7 @@
 //! The rules in force: their documents, their history, and rollbacks.
 
 use askama::Template;
+use keyward_api::outcome::Accepted;
 use keyward_api::policies::{Draft, Drafts};
 use keyward_api::policy_steps::PolicyRollbackRequest;
 use keyward_api::policy_versions::{
@@ -156,8 +157,8 @@ pub(super) async fn version(context: &Context) -> Outcome {
 }
 
 pub(super) async fn rollback(context: &Context) -> Outcome {
-    let force = context.param("force") == "true";
-    let body = PolicyRollbackRequest { to: context.given("to"), reason: context.given("reason"), force };
+    let body =
+        PolicyRollbackRequest { to: context.given("to"), reason: context.given("reason"), force: Accepted::NONE };
     let call = ROLL_BACK_POLICIES.with(&body);
     let guarded = Call::to_route(&call.request).header("if-match", &format!("\"{}\"", context.param("active")))?;
     let done = call.read(&context.send(guarded).await.map_err(reworded)?)?;

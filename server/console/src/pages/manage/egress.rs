@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use http::Uri;
 use keyward_api::egress::{Network, Rule, RuleChange, RuleList, RuleQuery, Scheme};
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::execute::{GET_EGRESS_RULES_AT_PATH, LIST_EGRESS_RULES};
 use serde_json::json;
 
@@ -129,7 +130,7 @@ async fn allow(context: &Context, mut submission: Submission) -> Outcome {
 /// The change that would leave the path's own rules as they are now. A rule with an unknown member is an error.
 async fn unchanged_rules(context: &Context, submission: &Submission) -> Result<RuleChange, Failure> {
     let own = context.call(GET_EGRESS_RULES_AT_PATH.at([&submission.target.name], &())).await?.own.unwrap_or_default();
-    Ok(RuleChange { rules: own.rules, cas: Some(own.version), force: false })
+    Ok(RuleChange { rules: own.rules, cas: Some(own.version), force: Accepted::NONE })
 }
 
 /// Writes the parts of `url` into the rule. Returns `None` if a rule cannot have this URL.

@@ -84,7 +84,7 @@ pub(super) async fn step(context: &Context) -> Outcome {
     }
 
     let id = [context.param("id")];
-    let ending = FinalStep { force, reason: reason.clone(), ..FinalStep::default() };
+    let ending = FinalStep { force: force.into(), reason: reason.clone(), ..FinalStep::default() };
     let call = match step {
         Step::Complete => routes::COMPLETE_ROTATION.at(id, &ending),
         Step::Rollback => routes::ROLL_BACK_ROTATION.at(id, &ending),

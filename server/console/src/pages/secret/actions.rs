@@ -197,7 +197,7 @@ async fn transfer(context: &Context, mut submission: Submission, operation: &str
     };
 
     // The status is 200 even if the operation has failed.
-    let result = super::verbs::run(context, request, false).await?;
+    let result = super::verbs::run(context, request).await?;
     if Code::CAS_MISMATCH.matches(result.code.as_deref()) {
         let failure = Failure::invalid(format!("{} exists already. Nothing was changed.", to.path));
         return Err(failure.with_hint("Choose another path, or remove that secret first."));

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::outcome::Outcome;
 use keyward_api::rotations::Generator;
-use keyward_api::variables::{EditedKeys, VariableEdit, VariableSource};
+use keyward_api::variables::{VariableEdit, VariableSource};
 use keyward_model::text::without_mark;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -487,12 +488,7 @@ impl Draft {
     }
 
     /// The difference that the server has reported for [`Self::verbs`].
-    pub(super) fn changes(
-        &self,
-        keys: EditedKeys,
-        verbs: &BTreeMap<String, VariableEdit>,
-        old: &Fields,
-    ) -> Vec<Change> {
+    pub(super) fn changes(&self, keys: Outcome, verbs: &BTreeMap<String, VariableEdit>, old: &Fields) -> Vec<Change> {
         let lists = [
             (keys.added, Effect::Added),
             (keys.changed, Effect::Changed),
@@ -514,6 +510,31 @@ impl Draft {
 
         changes
     }
+}
+
+/// Replaces the effects of `changes`, which are those of a whole value, with the ones that the server has reported.
+pub(super) fn follow_outcome(changes: &mut Vec<Change>, outcome: &Outcome) {
+    let lists = [
+        (&outcome.added, Effect::Added),
+        (&outcome.changed, Effect::Changed),
+        (&outcome.set, Effect::Set),
+        (&outcome.removed, Effect::Removed),
+        (&outcome.unchanged, Effect::Unchanged),
+    ];
+    let mut effects: BTreeMap<_, _> =
+        lists.into_iter().flat_map(|(names, effect)| names.iter().map(move |name| (name.as_str(), effect))).collect();
+
+    for change in &mut *changes {
+        change.effect = effects.remove(change.name.as_str()).unwrap_or(change.effect);
+    }
+    // The form does not know the variables of a value that it has not read.
+    let others = effects.into_iter();
+    changes.extend(others.map(|(name, effect)| Change {
+        name: name.to_owned(),
+        effect,
+        before: "",
+        after: String::new(),
+    }));
 }
 
 fn encode(name: &str, typed: &str, format: Format, old: Option<&RawValue>) -> Result<Box<RawValue>, String> {

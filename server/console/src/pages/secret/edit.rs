@@ -12,12 +12,13 @@ use keyward_api::variables::{BulkEdit, VariableEdit, VariableSource};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::draft::{Change, Draft, Effect, Fields, differs};
+use super::draft::{Change, Draft, Effect, Fields, differs, follow_outcome};
 use super::place::{SecretAddress, conflict, is_cas_mismatch, needs, version_param};
 use super::value::{self, with_ticket};
 use super::verbs;
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::harm::Harm;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link};
 
@@ -113,6 +114,8 @@ struct Plan {
     origins: BTreeMap<String, SavedValue>,
     /// The version that the write replaces, if the mount has versions and it is known.
     cas: Option<u64>,
+    /// The findings of the server's dry run.
+    harm: Harm,
     warnings: Vec<String>,
 }
 
@@ -165,6 +168,7 @@ impl Plan {
             changes: Vec::new(),
             origins: BTreeMap::new(),
             cas: None,
+            harm: Harm::default(),
             warnings,
         };
         if is_new {
@@ -230,8 +234,13 @@ impl Plan {
         }
         self.origins = self.origins_of(&variables, &result.restored);
 
-        let keys = result.keys.unwrap_or_default();
+        let mut keys = result.keys.unwrap_or_default();
+        self.harm = Harm::of(std::mem::take(&mut keys.findings));
         self.warnings.extend(draft.keep_existing(keys.kept.iter()));
+        if !keys.shared.is_empty() {
+            self.warnings
+                .push(format!("Readers of this secret get these credentials too: {}.", keys.shared.join(", ")));
+        }
         self.changes = draft.changes(keys, &variables, &old);
         self.write = Write::Edit(changes);
         Ok(true)
@@ -245,7 +254,9 @@ impl Plan {
 
         self.has_all_values = false;
         self.cas = result.version.get().copied();
-        self.changes = draft.changes(result.keys.unwrap_or_default(), &BTreeMap::new(), &Fields::new());
+        let mut keys = result.keys.unwrap_or_default();
+        self.harm = Harm::of(std::mem::take(&mut keys.findings));
+        self.changes = draft.changes(keys, &BTreeMap::new(), &Fields::new());
         for change in self.changes.iter().filter(|change| change.effect != Effect::Removed) {
             let Some(version) = result.restored.get(&change.name).copied() else { continue };
             let origin =
@@ -332,6 +343,25 @@ impl Plan {
 
         self.write = Write::Whole(fields);
         self.changes = changes;
+        Ok(())
+    }
+
+    /// Lets the server try a write of the whole value. Only the review needs this, because the write itself is judged too.
+    async fn try_whole(&mut self, context: &Context) -> Result<(), Failure> {
+        let Write::Whole(fields) = &self.write else { return Ok(()) };
+        if !self.place.has_verbs() {
+            return Ok(());
+        }
+
+        let result = verbs::preview_whole(context, &self.place, raw_json(fields)?.into()).await;
+        match result.and_then(verbs::require_done).ok().and_then(|result| result.keys) {
+            Some(outcome) => {
+                follow_outcome(&mut self.changes, &outcome);
+                self.harm = Harm::of(outcome.findings);
+            }
+            // Vault's paths take some names and numbers that a dry run does not.
+            None => self.warnings.push("The server could not try this change, and checks it when you save.".into()),
+        }
         Ok(())
     }
 
@@ -482,7 +512,8 @@ struct Review<'a> {
 }
 
 pub(super) async fn review(context: &Context) -> Outcome {
-    let plan = Plan::new(context).await?;
+    let mut plan = Plan::new(context).await?;
+    Box::pin(plan.try_whole(context)).await?;
     let changes: Vec<_> = plan.changes.iter().filter(|change| change.effect != Effect::Unchanged).collect();
     let overtaken = plan.overtaken(context)?;
 
@@ -529,6 +560,9 @@ pub(super) async fn save(context: &Context) -> Outcome {
     let mut notice = match version {
         Some(version) if is_staged => format!("Version {version} is staged. Readers get it once you promote it."),
         _ if plan.is_new => "The secret is created.".to_owned(),
+        Some(version) if place.has_history() && plan.cas == Some(version) => {
+            format!("Nothing has changed, so version {version} stays current.")
+        }
         Some(version) if place.has_history() => format!("Version {version} is saved, and is now current."),
         _ => "The secret is saved.".to_owned(),
     };
@@ -550,11 +584,7 @@ pub(super) fn write_call(place: &SecretAddress, fields: &Fields, cas: Option<u64
     let data = json_text(fields)?;
     let options = cas.map_or_else(|| json!({}), |cas| json!({ "cas": cas }));
     let body = if place.is_versioned { format!(r#"{{"options":{options},"data":{data}}}"#) } else { data };
-
-    // The person has seen which variables an existing secret loses.
-    let mut call = Call::post(&path).raw_body(body);
-    call.is_guarded = cas == Some(0);
-    Ok(call)
+    Ok(Call::post(&path).raw_body(body))
 }
 
 pub(super) fn json_text(fields: &Fields) -> Result<String, Failure> {

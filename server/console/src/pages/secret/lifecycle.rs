@@ -1,7 +1,7 @@
 //! Promoting, rolling back, deleting and undeleting. Each form names the state that the person saw.
 
 use keyward_api::error::Code;
-use keyward_api::kv::AliasMove;
+use keyward_api::kv::{AliasMove, STATED_VERSION_HEADER};
 use keyward_api::routes::secrets::{GET_SECRET, MOVE_KV_ALIAS, SET_DESCRIPTION, SET_OWNER};
 use keyward_api::secret_changes::{DescriptionRequest, OwnerRequest};
 use keyward_model::Timestamp;
@@ -56,12 +56,18 @@ pub(super) async fn rewrite(context: &Context) -> Outcome {
     }
 
     let old = value::read(context, &place, Some(version), None).await.map_err(value::explain)?;
-    let call = write_call(&place, &old.fields, Some(expected.unwrap_or(0)))?;
+    // The person has chosen to replace the version that her page shows.
+    let call = write_call(&place, &old.fields, Some(expected.unwrap_or(0)))?.header(STATED_VERSION_HEADER, "true")?;
     let written = context.send(value::with_ticket(context, call)?).await;
     let body = written.map_err(|failure| {
         if is_cas_mismatch(&failure) { overtaken() } else { needs(failure, "update", &place.api("data")) }
     })?;
-    let notice = format!("The value of version {version} is current again, as version {}.", body["data"]["version"]);
+    let current = &body["data"]["version"];
+    let notice = if current.as_u64() == expected {
+        format!("Version {current} has the value of version {version} already, so nothing was changed.")
+    } else {
+        format!("The value of version {version} is current again, as version {current}.")
+    };
     Ok(Reply::done(place.link("secret"), notice))
 }
 

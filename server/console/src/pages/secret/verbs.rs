@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use keyward_api::bulk::{BulkResponse, OperationResult};
-use keyward_api::bulk_operations::{BulkOperation, BulkRequest};
+use keyward_api::bulk_operations::{BulkOperation, BulkRequest, BulkSet};
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::variables::{BulkEdit, BulkHistory, BulkNames, Existing, VariableChange, VariableEdit};
+use keyward_api::{Nullable, SecretJson};
 
-use super::draft::is_empty;
 use super::place::SecretAddress;
 use super::value::with_ticket;
 use crate::call::{Call, Failure};
@@ -23,20 +23,23 @@ pub(super) fn edit_of(variables: BTreeMap<String, VariableEdit>) -> BulkEdit {
     BulkEdit { existing: Some(Existing::Keep), ..BulkEdit::of(variables) }
 }
 
-/// Whether the review has named all the harm. It names each empty value, but no program that a new name locks out.
-fn is_forced(edit: &BulkEdit) -> bool {
-    let empties = edit.variables.values().filter_map(|verb| verb.value.as_ref()).any(|value| is_empty(value.expose()));
-    let renames = edit.variables.values().any(|verb| verb.move_from.is_some());
-    empties && !renames
-}
-
 /// Asks what an edit would do. The result can be a failure, and its version is the current one.
 pub(super) async fn preview(
     context: &Context,
     place: &SecretAddress,
     changes: &BulkEdit,
 ) -> Result<OperationResult, Failure> {
-    run(context, BulkEdit { uri: place.path.clone(), dry_run: true, ..changes.clone() }.into(), false).await
+    run(context, BulkEdit { uri: place.path.clone(), dry_run: true, ..changes.clone() }.into()).await
+}
+
+/// Asks what a write of the whole value would do. The result can be a failure.
+pub(super) async fn preview_whole(
+    context: &Context,
+    place: &SecretAddress,
+    value: SecretJson,
+) -> Result<OperationResult, Failure> {
+    let set = BulkSet { uri: place.bulk_uri()?, value, expected_version: Nullable::Present(None) };
+    send(context, BulkRequest { dry_run: true, ..BulkRequest::of([set]) }).await
 }
 
 /// Makes an edit.
@@ -47,12 +50,12 @@ pub(super) async fn edit(
     expected_version: Option<u64>,
 ) -> Result<OperationResult, Failure> {
     let edit = BulkEdit { uri: place.path.clone(), expected_version, ..changes.clone() };
-    require_done(run(context, edit.into(), is_forced(changes)).await?)
+    require_done(run(context, edit.into()).await?)
 }
 
 /// The names of the variables of `mount/path`, with the last change of each. The result can be a failure.
 pub(crate) async fn names(context: &Context, path: &str) -> Result<OperationResult, Failure> {
-    run(context, BulkNames { uri: path.to_owned() }.into(), false).await
+    run(context, BulkNames { uri: path.to_owned() }.into()).await
 }
 
 /// The changes of one variable, or of all, with the newest first.
@@ -62,7 +65,7 @@ pub(super) async fn history(
     key: Option<&str>,
 ) -> Result<Vec<VariableChange>, Failure> {
     let operation = BulkHistory { uri: place.path.clone(), key: key.map(str::to_owned) };
-    let result = require_done(run(context, operation.into(), false).await?)?;
+    let result = require_done(run(context, operation.into()).await?)?;
     Ok(result.history.unwrap_or_default())
 }
 
@@ -79,12 +82,16 @@ pub(super) fn require_done(result: OperationResult) -> Result<OperationResult, F
     Err(Failure { code, body, ..Failure::new(status, message) })
 }
 
-/// Sends one operation with the purpose and the ticket of the form. The result can be a failure.
-pub(super) async fn run(context: &Context, operation: BulkOperation, force: bool) -> Result<OperationResult, Failure> {
-    let changes = !matches!(operation, BulkOperation::Names(_) | BulkOperation::History(_));
-    let request = BulkRequest { purpose: context.given("purpose"), force, ..BulkRequest::of([operation]) };
+/// Sends one operation, which accepts the harm that the form does. The result can be a failure.
+pub(super) async fn run(context: &Context, operation: BulkOperation) -> Result<OperationResult, Failure> {
+    send(context, BulkRequest { force: context.accepted()?, ..BulkRequest::of([operation]) }).await
+}
+
+/// Sends a batch of one operation, with the purpose and the ticket of the form.
+async fn send(context: &Context, mut request: BulkRequest) -> Result<OperationResult, Failure> {
+    let changes = !matches!(request.operations[..], [BulkOperation::Names(_) | BulkOperation::History(_)]);
+    request.purpose = context.given("purpose");
     let mut call = Call::exact(&RUN_BULK, [], &request)?;
     call.changes = changes;
-    call.is_guarded = changes;
     Ok(context.decode::<BulkResponse>(with_ticket(context, call)?).await?.only()?)
 }
