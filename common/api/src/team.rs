@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use crate::Hidden;
+use crate::outcome::Accepted;
 
 /// The fewest characters of a person's password.
 pub const PASSWORD_CHARS_MIN: usize = 12;
@@ -13,6 +14,8 @@ pub const LOGIN_TTL_S: i64 = 8 * 3600;
 pub const LOGIN_MAX_TTL_S: i64 = 24 * 3600;
 /// The days after a single sign-on or an invitation for which a fallback password works.
 pub const FALLBACK_DAYS: i64 = 4;
+/// The `until` that lifts the end of an entry or of a machine's secret id.
+pub const NEVER: &str = "never";
 
 /// A person or a machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -44,6 +47,15 @@ pub struct Member {
     /// Whether a machine needs a secret id, and has no valid one.
     #[serde(default)]
     pub login_ended: bool,
+    /// Whether a machine's role or auth method was deleted, so that it cannot log in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub login_deleted: bool,
+    /// A machine's valid secret ids, beginning with the one that was last used or made.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_ids: Vec<SecretIdUse>,
+    /// The number of its valid secret ids, if `secret_ids` has only the first ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ids_total: Option<usize>,
     /// Whether each of its logins must bind the token to a key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_binding: bool,
@@ -66,6 +78,18 @@ pub struct Member {
     /// The state of a person's password for an outage of their provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback: Option<Fallback>,
+}
+
+/// The life of one secret id.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct SecretIdUse {
+    /// The time at which it was made.
+    pub created: String,
+    /// Its end, if it has one.
+    pub until: Option<String>,
+    /// Its last recorded login, to within an hour. Logins for batch tokens are not recorded.
+    pub last_used: Option<String>,
 }
 
 /// The state of a fallback password.
@@ -138,7 +162,7 @@ pub struct MemberQuery {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NewPerson {
-    /// A name that nobody has.
+    /// A name that nobody has, or that of a member who is already as asked.
     #[cfg_attr(test, schema(required = true))]
     pub name: String,
     /// Missing groups are created.
@@ -159,7 +183,7 @@ pub struct NewPerson {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NewMachine {
-    /// A name that nobody has.
+    /// A name that nobody has, or that of a member who is already as asked.
     #[cfg_attr(test, schema(required = true))]
     pub name: String,
     /// Missing groups are created.
@@ -209,10 +233,22 @@ pub struct MachineRotation {
     pub address: Option<String>,
     /// The CA with which the caller verifies `address`, in PEM.
     pub ca: Option<String>,
-    /// The end of the new secret id; none by default.
+    /// The end of the new secret id, or `never`. By default it keeps the end of the present one.
     pub until: Option<String>,
     /// How long the earlier ones still work: a duration, by default `7d`.
     pub overlap: Option<String>,
+}
+
+/// A request for the lines with which a machine logs in.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = MachineLinesRequest))]
+#[serde(deny_unknown_fields)]
+pub struct LinesRequest {
+    /// The URL at which the machine reaches this server.
+    pub address: String,
+    /// The CA with which the caller verifies `address`, in PEM.
+    pub ca: Option<String>,
 }
 
 /// A request to trust another branch of a CI machine's repository.
@@ -241,6 +277,9 @@ pub struct MemberChange {
     /// Only for a machine: whether it copies values for other programs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes_on: Option<bool>,
+    /// The harm to accept: `locks-out`, if too few approvers would remain.
+    #[serde(skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
 }
 
 /// A request for a new invitation.
@@ -275,14 +314,58 @@ pub struct NameChange {
     pub name: String,
 }
 
-/// The query of the removal of a person or machine.
+/// The query of the removal of a person, machine or group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = TeamMemberRemoval))]
 #[serde(default, deny_unknown_fields)]
 pub struct MemberRemoval {
-    /// Removes the member although an orphan token that it made goes on working.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
+    /// The harm to accept: `in-use` for what would stop, `exposes` for an orphan token that would go on working, and
+    /// `locks-out` for the loss of approvers or administrators.
+    #[serde(skip_serializing_if = "Accepted::is_none")]
+    pub force: Accepted,
+}
+
+/// A group of people and machines.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct GroupSummary {
+    /// The name that commands accept.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// The number of people, machines and groups that are in it directly.
+    pub members: usize,
+    /// Whether a directory or an identity provider sets its members.
+    pub external: bool,
+}
+
+/// A page of groups, sorted by name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct GroupPage {
+    /// The groups.
+    pub groups: Vec<GroupSummary>,
+    /// The `after` of the next page.
+    pub next: Option<String>,
+}
+
+/// A request to add a group without members.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewGroup {
+    /// A name that no person or machine has.
+    pub name: String,
+}
+
+/// A group that was added or removed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct GroupResult {
+    /// The group.
+    pub group: GroupSummary,
+    /// Whether a group that was to be added existed already.
+    pub unchanged: bool,
 }
 
 /// A person or machine after a change.
@@ -291,6 +374,9 @@ pub struct MemberRemoval {
 pub struct MemberResult {
     /// The new state.
     pub member: Member,
+    /// Whether a member that was to be added was already as asked. The result then has no invitation and no secret id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unchanged: bool,
     /// The token of a new invitation, whose link is `ADDRESS/ui/invitation#TOKEN`.
     #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
     pub invitation: Option<Hidden>,
@@ -384,7 +470,7 @@ pub struct EntryChange {
     pub level: Level,
     /// A secret, a folder with its slash, or `MOUNT/ROLE`.
     pub path: String,
-    /// The last day in UTC, a time, or a duration from now.
+    /// The last day in UTC, a time, a duration from now, or `never`. Without it, an entry keeps its end.
     pub until: Option<String>,
     /// The only purposes for which values are read or used, separated by commas. Without it, an entry keeps its own.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -512,6 +598,12 @@ pub struct EntryResult {
     pub entry: Entry,
     /// The draft that waits for approval. If there is one, nothing has changed: repeat the request once it is approved.
     pub pending: Option<String>,
+    /// Whether there was no such entry to remove.
+    #[serde(default)]
+    pub absent: bool,
+    /// After a removal: whether a group, another entry, a rule or a policy still gives the access.
+    #[serde(default)]
+    pub still_allowed: bool,
     /// Warnings, to show to the caller.
     pub notes: Vec<String>,
 }

@@ -7,9 +7,10 @@ use crate::directory::{Access, AccessQuery, Matches, PartyQuery};
 use crate::reports::{MemberAccess, Report};
 use crate::route::{Parameter, Route};
 use crate::team::{
-    Acceptance, BorrowRequest, BranchChange, Entries, EntryChange, EntryQuery, EntryRemoval, EntryResult,
-    InvitationRequest, Invitee, MachineRotation, Member, MemberChange, MemberQuery, MemberRemoval, MemberResult,
-    Members, NameChange, NewMachine, NewPerson, PasswordChange, Renewal, SignOnChange,
+    Acceptance, BorrowRequest, BranchChange, Entries, EntryChange, EntryQuery, EntryRemoval, EntryResult, GroupPage,
+    GroupResult, InvitationRequest, Invitee, LinesRequest, MachineRotation, Member, MemberChange, MemberQuery,
+    MemberRemoval, MemberResult, Members, NameChange, NewGroup, NewMachine, NewPerson, PasswordChange, Renewal,
+    SignOnChange,
 };
 
 const NAME: Parameter = Parameter::text("name", "The name or label in the list, or `id:UUID`.");
@@ -100,6 +101,22 @@ routes! {
     pub const REMOVE_MACHINE: Route<MemberRemoval, MemberResult, 1> =
         Route::delete("sys/machines/*").wildcards(&[NAME]).returns("The removed machine");
 
+    /// Shows the lines with which a machine logs in.
+    ///
+    /// It changes nothing, and returns no secret id.
+    pub const SHOW_MACHINE_LINES: Route<LinesRequest, MemberResult, 1> =
+        Route::post("sys/machines/*/lines").wildcards(&[NAME]).strict(EXACT).returns("The machine, with its lines");
+
+    /// Lists groups.
+    pub const LIST_GROUPS: Route<MemberQuery, GroupPage> = Route::get("sys/groups").returns("A page");
+
+    /// Adds a group without members, unless it exists.
+    pub const ADD_GROUP: Route<NewGroup, GroupResult> = Route::post("sys/groups").strict(EXACT).returns("The group");
+
+    /// Removes a group, with its entries.
+    pub const REMOVE_GROUP: Route<MemberRemoval, GroupResult, 1> =
+        Route::delete("sys/groups/*").wildcards(&[NAME]).returns("The removed group");
+
     /// Lists access entries.
     pub const LIST_ACCESS_ENTRIES: Route<EntryQuery, Entries> = Route::get("sys/access/entries").returns("A page");
 
@@ -109,7 +126,7 @@ routes! {
 
     /// Removes an access entry.
     pub const REMOVE_ACCESS: Route<EntryRemoval, EntryResult> =
-        Route::post("sys/access/remove").strict(EXACT).returns("The removed entry");
+        Route::post("sys/access/remove").strict(EXACT).returns("The entry, which is gone now");
 
     /// Asks for an access entry with an end, which is written once another person approves it.
     pub const BORROW_ACCESS: Route<BorrowRequest, Request> =

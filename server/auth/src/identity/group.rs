@@ -1,5 +1,7 @@
 //! `group`: entities and groups that share policies.
 
+mod entries;
+
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::change::MemberChange;
 use keyward_core::identity::subjects::records::{Group, GroupKind};
@@ -293,7 +295,8 @@ async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refu
             let denials = Denials::of_members(context, draft, &group)?;
             change::remove_group(draft, group.id)?;
             denials.gate(context, draft)?;
-            coverage.gate(context, draft)
+            coverage.gate(context, draft)?;
+            entries::remove(context, draft, &group)
         }
         None => Ok(()),
     };

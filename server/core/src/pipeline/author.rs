@@ -4,6 +4,7 @@
 //! and the rules are evaluated as they are at each use.
 
 mod presence;
+pub mod settings;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -129,6 +130,11 @@ impl Author {
     /// The [origins] of their token.
     pub fn origins(&self, mounts: &MountTable) -> Vec<Id> {
         self.ancestor.as_deref().into_iter().chain([&self.token]).flat_map(|it| origins::of_token(mounts, it)).collect()
+    }
+
+    /// The entities with which they go: that of their token, and that of its oldest ancestor.
+    pub fn entities(&self) -> impl Iterator<Item = Id> {
+        self.token.entity.into_iter().chain(self.ancestor.as_ref().and_then(|ancestor| ancestor.entity))
     }
 
     /// The time at which their token was created.

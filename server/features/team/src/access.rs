@@ -4,13 +4,14 @@ pub(crate) mod borrow;
 mod draft;
 mod offline;
 mod purposes;
+pub(crate) mod removal;
 mod renewal;
 pub(crate) mod restore;
 pub(crate) mod rule;
 mod target;
 pub(crate) mod until;
 
-use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REMOVE_ACCESS};
+use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES};
 use keyward_api::team::{Entries, Entry, EntryResult, Level};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -114,7 +115,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     {
         steps.notes.push(format!("{surprise}: see `keyward access show {}`", entry.who));
     }
-    respond(&ALLOW_ACCESS, &EntryResult { entry, pending, notes: steps.notes })
+    respond(&ALLOW_ACCESS, &EntryResult { entry, pending, absent: false, still_allowed: false, notes: steps.notes })
 }
 
 /// Says how other rules and policies change the effect of a new entry.
@@ -133,43 +134,6 @@ async fn unexpected_effect(
     }
     let is_allowed = target.gives_values(steps, principal, Some(purpose.as_str())).await?;
     (!is_allowed).then_some("a request with only this purpose is still denied")
-}
-
-pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let wanted = context.input(&REMOVE_ACCESS)?;
-    if wanted.until.is_some() {
-        return Err(Refusal::malformed("a removal takes no `until`: allow the entry again to change its end"));
-    }
-    if wanted.purpose.is_some() {
-        return Err(Refusal::malformed("a removal takes no `purpose`: allow the entry again with those that stay"));
-    }
-
-    let mut steps = Steps::begin(context).await?;
-    require_read(context)?;
-
-    let principal = principal_named(context.worker, &wanted.who).await?;
-    let own = entries_of(context.worker, &principal).await?;
-    let mut found: Vec<_> = own.entries.iter().filter(|entry| is_at(entry, wanted.level, &wanted.path)).collect();
-    found.retain(|entry| wanted.document.as_ref().is_none_or(|document| *document == entry.document));
-    let Some(&entry) = found.first() else {
-        return Err(Refusal::malformed(format!(
-            "there is no such entry, so nothing was removed: see `keyward access show {}`",
-            wanted.who
-        )));
-    };
-
-    context
-        .name_object(REMOVE_ACCESS.declaration.path, &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
-    let changes: Vec<_> = found.iter().map(|entry| draft::remove(&entry.document)).collect();
-    let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, wanted.reason.as_deref())).await?;
-    if pending.is_none()
-        && let Ok(target) = Target::of(context.worker, &entry.path, entry.level)
-        && target.is_allowed(&steps, &entry.principal).await == Some(true)
-    {
-        steps.notes.push(format!("another rule or policy still allows this: see `keyward access show {}`", entry.who));
-    }
-
-    respond(&REMOVE_ACCESS, &EntryResult { entry: entry.clone(), pending, notes: steps.notes })
 }
 
 /// Removes the entries of an entity.

@@ -11,6 +11,7 @@ path "sys/audit-sinks"       { capabilities = ["read"] }
 # People, machines and their rights. An entity is left out, because it shows the role id of an AppRole.
 path "sys/people*"          { capabilities = ["read"] }
 path "sys/machines*"        { capabilities = ["read"] }
+path "sys/groups"           { capabilities = ["read"] }
 path "sys/directory/*"      { capabilities = ["read"] }
 path "sys/directory/logins" { capabilities = ["read"] }
 path "sys/access/entries"   { capabilities = ["read"] }

@@ -8,6 +8,7 @@ mod access;
 mod admin_policy;
 mod connection;
 pub mod deadlines;
+mod groups;
 mod machines;
 mod members;
 mod people;
@@ -173,6 +174,22 @@ pub static ENDPOINTS: &[Endpoint] = &[
         ..admits("machine").serving(&team::CHANGE_MACHINE)
     },
     Endpoint {
+        name: "sys.groups.list",
+        handler: Handler::Async(|context, _| Box::pin(groups::list(context))),
+        ..reads("group").serving(&team::LIST_GROUPS)
+    },
+    Endpoint {
+        name: "sys.groups.add",
+        verb: "create",
+        handler: Handler::Async(|context, _| Box::pin(groups::add(context))),
+        ..writes("group").serving(&team::ADD_GROUP)
+    },
+    Endpoint {
+        name: "sys.groups.remove",
+        handler: Handler::Async(|context, name| Box::pin(groups::remove(context, name))),
+        ..writes("group").serving(&team::REMOVE_GROUP)
+    },
+    Endpoint {
         name: "sys.reports.access",
         handler: Handler::Async(|context, _| Box::pin(review::page(context))),
         ..reads("report access").serving(&team::REPORT_ACCESS)
@@ -208,7 +225,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         is_essential: true,
         verb: "delete",
         effect: Effect::Neutral,
-        handler: Handler::Async(|context, _| Box::pin(access::remove(context))),
+        handler: Handler::Async(|context, _| Box::pin(access::removal::remove(context))),
         ..writes("access entry").serving(&team::REMOVE_ACCESS)
     },
 ];

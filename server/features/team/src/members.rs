@@ -1,8 +1,9 @@
 //! The parts that people and machines share: their entity, their description, and changes of their rights.
 
 mod administrators;
+pub(crate) mod harm;
 pub(crate) mod lifecycle;
-mod new_name;
+pub(crate) mod new_name;
 mod rights;
 
 use keyward_api::directory::PartyQuery;

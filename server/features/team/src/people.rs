@@ -43,11 +43,10 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let wanted = MemberChange {
-        passes_on: None,
         join: person.groups.clone(),
-        leave: Vec::new(),
         admin: person.admin.then_some(true),
         auditor: person.auditor.then_some(true),
+        ..MemberChange::default()
     };
     let rights = RightsChange::prepare(&mut steps, Holder::New(&person.name), &wanted).await?;
     let result = match &person.sso {

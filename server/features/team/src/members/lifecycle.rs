@@ -1,5 +1,6 @@
 //! Renames and removes people and machines.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::route::Route;
 use keyward_api::team::{MemberRemoval, MemberResult, NameChange};
 use keyward_auth::members::{self as stored, Account};
@@ -16,7 +17,8 @@ use keyward_wire::response::ApiResponse;
 
 use super::rights::{find_entity, require_entity_right};
 use super::{
-    administrators, check_free_login, describe, ensure_entity, new_name, resolve, result, result_with_approver_check,
+    administrators, check_free_login, describe, ensure_entity, harm, new_name, resolve, result,
+    result_with_approver_check,
 };
 use crate::access;
 use crate::steps::Steps;
@@ -83,8 +85,14 @@ pub(crate) async fn remove(
         return Err(Refusal::malformed("you cannot remove yourself: ask another administrator"));
     }
 
-    if !removal.force {
-        require_no_lasting_token(worker, entity.id, &party.name).await?;
+    if !removal.force.is_all() {
+        let mut findings = harm::of_settings(context, std::slice::from_ref(&party)).await?;
+        findings.extend(lasting_tokens(worker, entity.id, &party.name).await?);
+        // Somebody who is blocked, or has not accepted the invitation, approves nothing now.
+        if !member.blocked && member.invited_until.is_none() {
+            findings.extend(harm::of_approvers(worker, &[entity.id]).await?);
+        }
+        Refusal::unless_accepted(&removal.force, findings)?;
     }
 
     let roles = Account::roles(worker, &party, &entity)?;
@@ -101,20 +109,16 @@ pub(crate) async fn remove(
         steps
             .notes
             .push(format!("to replace the secrets and credentials that they know, run `keyward offboard {name}`"));
-        if kind == Kind::Person {
-            steps.notes.push("any rotation schedule that they set has stopped: add -successor to hand it over".into());
-            steps.notes.push("so has any egress rule that they gave a folder: repeat its `egress allow`".into());
-        }
     }
     let mut removed = result_with_approver_check(&steps, entity.id).await?;
     removed.member.name = member.name;
     respond(route, &removed)
 }
 
-/// Refuses if an orphan token that the member made would go on working, unless an incident has decided about it.
-async fn require_no_lasting_token(worker: &Worker, entity: Id, name: &str) -> Result<(), Refusal> {
+/// The orphan tokens that the member made and that would go on working, unless an incident has decided about them.
+async fn lasting_tokens(worker: &Worker, entity: Id, name: &str) -> Result<Option<Finding>, Refusal> {
     if worker.blocks(&[entity], Timestamp::MAX)? {
-        return Ok(());
+        return Ok(None);
     }
 
     let mut count = 0_usize;
@@ -124,14 +128,12 @@ async fn require_no_lasting_token(worker: &Worker, entity: Id, name: &str) -> Re
         count += usize::from(is_theirs && worker.session_by_key(&row.key)?.is_some());
     }
     if count == 0 {
-        return Ok(());
+        return Ok(None);
     }
 
     let tokens = if count == 1 { "an orphan token".to_owned() } else { format!("{count} orphan tokens") };
-    Err(Refusal::harm(&format!(
-        "{tokens} that `{name}` made would go on working; first run `keyward offboard {}`",
-        quoted(name)
-    )))
+    let finding = Finding::new(HarmKind::Exposes, format!("{tokens} that `{name}` made would go on working"));
+    Ok(Some(finding.remedy(format!("first run `keyward offboard {}`", quoted(name)))))
 }
 
 /// Deletes what has no effect after a removal: the empty auth method of a CI job, and the entries.

@@ -11,7 +11,7 @@ use crate::steps::Steps;
 const MEMBER_NAME_BYTES_MAX: usize = 64;
 
 /// A new name must mean nobody but the party that is `renamed`, and must not bring the rights of an earlier owner.
-pub(super) fn check(worker: &Worker, name: &str, renamed: Option<&Party>) -> Result<(), Refusal> {
+pub(crate) fn check(worker: &Worker, name: &str, renamed: Option<&Party>) -> Result<(), Refusal> {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_valid = name.starts_with(is_plain)
         && name.ends_with(is_plain)
@@ -55,8 +55,7 @@ pub(super) async fn check_not_mistyped(steps: &Steps<'_>, name: &str) -> Result<
             && steps.require(Operation::Update, &format!("identity/group/name/{}", group.name)).is_ok()
         {
             return Err(Refusal::malformed(format!(
-                "there is no group `{name}`; did you mean `{}`? If not, first run \
-                 `keyward write -f identity/group/name/{name}`",
+                "there is no group `{name}`; did you mean `{}`? If not, first run `keyward group add {name}`",
                 group.name
             )));
         }

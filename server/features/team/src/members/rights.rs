@@ -15,7 +15,7 @@ use keyward_model::Id;
 use keyward_policy::Operation;
 use serde_json::{Value, json};
 
-use super::{administrators, new_name};
+use super::{administrators, harm, new_name};
 use crate::admin_policy;
 use crate::steps::Steps;
 
@@ -100,6 +100,9 @@ impl RightsChange {
         {
             // A root token can replace an invitation that ends.
             administrators::require_another(worker, id, steps.context.session()?.token.is_root()).await?;
+            if worker.identity_of(id)?.policies.iter().any(|policy| policy == ADMIN_POLICY) {
+                Refusal::unless_accepted(&wanted.force, Vec::from_iter(harm::of_approvers(worker, &[id]).await?))?;
+            }
         }
 
         if wanted.admin == Some(true) && !worker.tables()?.policies.contains_key(ADMIN_POLICY) {
