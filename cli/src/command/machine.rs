@@ -76,6 +76,9 @@ pub(crate) struct Add {
     /// The branch [default: main, or the default branch of a project that has no main]
     #[arg(long)]
     branch: Option<String>,
+    /// The jobs of pull or merge requests, in place of a branch; whoever can open one can then log in
+    #[arg(long, conflicts_with = "branch")]
+    pull_requests: bool,
     /// The issuer of your own GitHub or GitLab, or the API server of a cluster that is not connected yet
     #[arg(long, value_name = "URL")]
     issuer: Option<String>,
@@ -155,6 +158,7 @@ fn add(session: &mut Session, given: &Add) -> Result<(), CliError> {
         kubernetes: given.kubernetes.clone(),
         id: given.id.clone(),
         branch: given.branch.clone(),
+        pull_requests: given.pull_requests,
         issuer: given.issuer.clone(),
         issuer_ca: given.issuer_ca.as_deref().map(input::document).transpose()?.map(|pem| pem.as_str().to_owned()),
         mount: given.mount.clone(),
@@ -246,7 +250,7 @@ fn look_up_project(session: &mut Session, machine: &mut NewMachine) -> Result<()
     machine.id = Some(id.to_string());
 
     let default = answer["default_branch"].as_str().unwrap_or("main");
-    if machine.branch.is_some() || default == "main" {
+    if machine.branch.is_some() || machine.pull_requests || default == "main" {
         return Ok(());
     }
 

@@ -210,6 +210,9 @@ pub struct NewMachine {
     pub id: Option<String>,
     /// The branch of a CI job; `main` by default.
     pub branch: Option<String>,
+    /// Admits the jobs of pull or merge requests in place of a branch. Whoever can open one can then log in.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pull_requests: bool,
     /// The URL of a self-hosted CI system's issuer, or of the API server of a cluster that is not connected yet.
     pub issuer: Option<String>,
     /// The certificate authority of `issuer`, in PEM.

@@ -9,6 +9,8 @@ mod issuer;
 
 mod role;
 
+pub mod job;
+
 pub(crate) mod links;
 
 mod person;

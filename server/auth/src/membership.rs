@@ -252,11 +252,15 @@ pub(crate) fn is_guarded(context: &Context<'_>, draft: &mut Draft<'_>) -> Result
 pub(crate) fn has_guarded_logins(context: &Context<'_>, draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
     let identity = Identity::of(draft, entity)?;
     let is_member = !identity.policies.is_empty() || !identity.subject.groups.is_empty();
-    let is_new = matches!(context.request.parent.endpoint, "sys.people.add" | "sys.machines.add");
 
     Ok(is_member
-        || (!is_new && may_be_person(context, draft, entity)?)
+        || (!adds_member(context) && may_be_person(context, draft, entity)?)
         || names::is_permitted_by_rules(context.worker, &identity.ids)?)
+}
+
+/// Whether this request is a step of `people add` or `machine add`.
+pub(crate) fn adds_member(context: &Context<'_>) -> bool {
+    matches!(context.request.parent.endpoint, "sys.people.add" | "sys.machines.add")
 }
 
 fn may_be_person(context: &Context<'_>, draft: &mut Draft<'_>, id: Id) -> Result<bool, Refusal> {

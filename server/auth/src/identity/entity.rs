@@ -16,7 +16,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::{DELETE, Key, LIST, audit, changes_members, entity_by_id, ids, list, name, reads, response, text};
-use crate::membership::{Denials, Gains};
+use crate::membership::{self, Denials, Gains};
 use crate::mfa::Coverage;
 
 const FIELDS: &[Field] = &[
@@ -177,6 +177,10 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                     (None, None) => Entity::new(unused_name(draft)?, now, draft.entropy()),
                 };
 
+                // A change of the metadata must not change who made the entity.
+                let is_added = if is_new { membership::adds_member(context) } else { names::was_added(&entity) };
+                entity.history.is_added = Some(is_added);
+
                 let before = entity.metadata.clone();
                 if let Some(metadata) = &metadata {
                     entity.metadata.clone_from(metadata);
@@ -204,6 +208,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 audit::entity(context, draft, &entity)?;
 
                 entity.disabled = disabled.unwrap_or(entity.disabled);
+                entity.history.is_unlisted &= disabled.is_none();
                 entity.updated = now;
 
                 // The metadata can mark a person as a machine, which the enforcement of a group spares.

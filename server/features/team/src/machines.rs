@@ -3,6 +3,9 @@
 pub(crate) mod approle;
 pub(crate) mod ci;
 mod lines;
+pub(crate) mod settings;
+
+use std::sync::Arc;
 
 use keyward_api::routes::team::ADD_MACHINE;
 use keyward_api::team::{MemberChange, MemberResult, NewMachine};
@@ -11,7 +14,7 @@ use keyward_core::identity::sender::Binding;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
-use keyward_core::pipeline::names::{KIND_KEY, Kind, Party};
+use keyward_core::pipeline::names::{self, KIND_KEY, Kind, Party};
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::rows::Applied;
@@ -21,7 +24,7 @@ use keyward_model::Id;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use self::ci::System;
+use self::ci::{Job, System};
 use self::lines::Lines;
 use crate::members::{self, Holder, RightsChange};
 use crate::steps::Steps;
@@ -38,15 +41,76 @@ struct Login {
     manifest: Option<String>,
 }
 
+/// The way in which a new machine logs in.
+pub(crate) enum Method<'a> {
+    AppRole,
+    Job(Job<'a>),
+    Pod(Pod<'a>),
+}
+
+/// The pods of a service account.
+pub(crate) struct Pod<'a> {
+    /// `NAMESPACE/SERVICE_ACCOUNT`.
+    pub(crate) alias: &'a str,
+    namespace: &'a str,
+    account: &'a str,
+}
+
+impl<'a> Method<'a> {
+    /// Checks all that can be told from the settings alone.
+    pub(crate) fn of(machine: &'a NewMachine) -> Result<Self, Refusal> {
+        if let Some(mount) = &machine.mount {
+            check_word("mount", mount, "-._/")?;
+        }
+
+        match (&machine.github, &machine.gitlab, &machine.kubernetes) {
+            (Some(repository), None, None) => Job::of(machine, System::GitHub, repository).map(Self::Job),
+            (None, Some(project), None) => Job::of(machine, System::GitLab, project).map(Self::Job),
+            (None, None, _) if machine.id.is_some() || machine.branch.is_some() => {
+                Err(Refusal::malformed("`id` and `branch` need `github` or `gitlab`"))
+            }
+            (None, None, _) if machine.pull_requests => {
+                Err(Refusal::malformed("`pull_requests` needs `github` or `gitlab`"))
+            }
+            (None, None, Some(account)) => Pod::of(account).map(Self::Pod),
+            (None, None, None) if machine.issuer.is_some() || machine.issuer_ca.is_some() => {
+                Err(Refusal::malformed("an issuer needs `github`, `gitlab` or `kubernetes`"))
+            }
+            (None, None, None) => Ok(Self::AppRole),
+            _ => Err(Refusal::malformed("give only one of `github`, `gitlab` and `kubernetes`")),
+        }
+    }
+}
+
+/// Writes the auth method and the role of a job or pod, and returns the place of its alias. Without an entity there,
+/// the role gives nothing. An AppRole needs no such steps.
+pub(crate) async fn prepare_login(
+    steps: &mut Steps<'_>,
+    machine: &NewMachine,
+) -> Result<Option<(Arc<Mount>, String)>, Refusal> {
+    match Method::of(machine)? {
+        Method::AppRole => Ok(None),
+        Method::Job(job) => {
+            let lines = Lines::new(steps.context, &machine.address, None)?;
+            let mount = job.enable(steps, machine).await?;
+            job.write_role(steps, machine, &lines, &mount).await?;
+            Ok(Some((mount, job.id)))
+        }
+        Method::Pod(pod) => {
+            let mount = connect_cluster(steps, machine).await?;
+            members::check_free_login(steps.context.worker, &machine.name, &mount, pod.alias)?;
+            pod.write_role(steps, &machine.name, &mount).await?;
+            Ok(Some((mount, pod.alias.to_owned())))
+        }
+    }
+}
+
 pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let machine = context.input(&ADD_MACHINE)?;
     let mut lines = Lines::new(context, &machine.address, machine.ca.as_deref())?;
     let has_issuer = machine.github.is_some() || machine.gitlab.is_some() || machine.kubernetes.is_some();
     if has_issuer && machine.until.is_some() {
         return Err(Refusal::malformed("a job or pod has no secret id that could end: give its entries an `until`"));
-    }
-    if let Some(mount) = &machine.mount {
-        check_word("mount", mount, "-._/")?;
     }
 
     let mut steps = Steps::begin(context).await?;
@@ -62,7 +126,7 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 pub(crate) fn was_added(worker: &Worker, party: &Party) -> Result<bool, Refusal> {
     let Some(id) = party.id else { return Ok(false) };
     let entity = subjects::entity(&mut Applied::of(worker)?, id)?;
-    Ok(entity.is_some_and(|entity| entity.metadata.contains_key(KIND_KEY)))
+    Ok(entity.as_ref().is_some_and(names::was_added))
 }
 
 /// Whether the server refuses the party's logins without a binding.
@@ -72,17 +136,13 @@ pub(crate) fn needs_binding(worker: &Worker, party: &Party) -> Result<bool, Refu
 }
 
 async fn create(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines) -> Result<MemberResult, Refusal> {
+    let method = Method::of(machine)?;
     let wanted = MemberChange { join: machine.groups.clone(), ..MemberChange::default() };
     let rights = RightsChange::prepare(steps, Holder::New(&machine.name), &wanted).await?;
-    let login = match (&machine.github, &machine.gitlab, &machine.kubernetes) {
-        (Some(repository), None, None) => ci::add(steps, machine, lines, System::GitHub, repository).await?,
-        (None, Some(project), None) => ci::add(steps, machine, lines, System::GitLab, project).await?,
-        (None, None, _) if machine.id.is_some() || machine.branch.is_some() => {
-            return Err(Refusal::malformed("`id` and `branch` need `github` or `gitlab`"));
-        }
-        (None, None, Some(account)) => add_pod(steps, machine, lines, account).await?,
-        (None, None, None) => return approle::add(steps, machine, lines, &rights).await,
-        _ => return Err(Refusal::malformed("give only one of `github`, `gitlab` and `kubernetes`")),
+    let login = match method {
+        Method::Job(job) => ci::add(steps, machine, lines, &job).await?,
+        Method::Pod(pod) => add_pod(steps, machine, lines, &pod).await?,
+        Method::AppRole => return approle::add(steps, machine, lines, &rights).await,
     };
     rights.apply(steps, login.entity).await?;
 
@@ -103,16 +163,44 @@ async fn create_entity(steps: &mut Steps<'_>, machine: &NewMachine, mount: &Moun
     Ok(entity)
 }
 
-async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines, alias: &str) -> Result<Login, Refusal> {
+async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines, pod: &Pod<'_>) -> Result<Login, Refusal> {
     let name = &machine.name;
-    let (namespace, account) =
-        alias.split_once('/').ok_or_else(|| Refusal::malformed("`kubernetes` must be NAMESPACE/SERVICE_ACCOUNT"))?;
-    check_word("kubernetes", namespace, "-")?;
-    check_word("kubernetes", account, "-.")?;
-    if alias.contains(char::is_uppercase) {
-        return Err(Refusal::malformed("`kubernetes` must be in lower case, like the names in a cluster"));
+    let mount = connect_cluster(steps, machine).await?;
+    let entity = create_entity(steps, machine, &mount, pod.alias).await?;
+    pod.write_role(steps, name, &mount).await?;
+
+    let instructions = lines.pod(auth_mount_name(&mount), name, pod.account);
+    let manifest = lines.manifest(auth_mount_name(&mount), name, pod.namespace, pod.account);
+    Ok(Login { entity, instructions, manifest: Some(manifest) })
+}
+
+impl<'a> Pod<'a> {
+    fn of(alias: &'a str) -> Result<Self, Refusal> {
+        let (namespace, account) = alias
+            .split_once('/')
+            .ok_or_else(|| Refusal::malformed("`kubernetes` must be NAMESPACE/SERVICE_ACCOUNT"))?;
+        check_word("kubernetes", namespace, "-")?;
+        check_word("kubernetes", account, "-.")?;
+        if alias.contains(char::is_uppercase) {
+            return Err(Refusal::malformed("`kubernetes` must be in lower case, like the names in a cluster"));
+        }
+        Ok(Self { alias, namespace, account })
     }
 
+    async fn write_role(&self, steps: &mut Steps<'_>, name: &str, mount: &Mount) -> Result<(), Refusal> {
+        let role = json!({
+            "bound_service_account_names": [self.account],
+            "bound_service_account_namespaces": [self.namespace],
+            "alias_name_source": "serviceaccount_name",
+            "audience": "keyward",
+            "token_ttl": "1h",
+        });
+        steps.create(&format!("{}role/{name}", mount.path), &role).await.map(drop)
+    }
+}
+
+/// Finds or enables the auth method of a pod's cluster.
+async fn connect_cluster(steps: &mut Steps<'_>, machine: &NewMachine) -> Result<Arc<Mount>, Refusal> {
     let mount = match steps.method(&["kubernetes"], machine.mount.as_deref())? {
         Some(_) if machine.issuer.is_some() || machine.issuer_ca.is_some() => {
             return Err(Refusal::malformed(
@@ -150,20 +238,7 @@ async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines, ali
             mount
         }
     };
-
-    let entity = create_entity(steps, machine, &mount, alias).await?;
-    let role = json!({
-        "bound_service_account_names": [account],
-        "bound_service_account_namespaces": [namespace],
-        "alias_name_source": "serviceaccount_name",
-        "audience": "keyward",
-        "token_ttl": "1h",
-    });
-    steps.create(&format!("{}role/{name}", mount.path), &role).await?;
-
-    let instructions = lines.pod(auth_mount_name(&mount), name, account);
-    let manifest = lines.manifest(auth_mount_name(&mount), name, namespace, account);
-    Ok(Login { entity, instructions, manifest: Some(manifest) })
+    Ok(mount)
 }
 
 /// Refuses text that could be a pattern or a list in a role, or a command in the printed lines.

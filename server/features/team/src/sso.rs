@@ -34,6 +34,14 @@ impl ProviderLogin {
         login: &str,
         mount: Option<&str>,
     ) -> Result<Self, Refusal> {
+        let login = Self::at(steps, login, mount)?;
+        check_free(steps, name, &login.mount, &login.alias)?;
+        login.check_claim(steps).await?;
+        Ok(login)
+    }
+
+    /// Checks only the form of `login`, and finds its auth method.
+    pub(crate) fn at(steps: &Steps<'_>, login: &str, mount: Option<&str>) -> Result<Self, Refusal> {
         if login.is_empty() || login.trim() != login || login.contains(char::is_control) {
             return Err(Refusal::malformed("`sso` must be the person's name at the provider, without space around it"));
         }
@@ -43,12 +51,12 @@ impl ProviderLogin {
         let Some(mount) = steps.method(kinds, mount)? else {
             return Err(Refusal::malformed("set up single sign-on first, or name its auth method with `mount`"));
         };
-
-        check_free(steps, name, &mount, login)?;
-        if mount.type_name() != "ldap" {
-            check_user_claim(steps, &mount, login).await?;
-        }
         Ok(Self { mount, alias: login.to_owned() })
+    }
+
+    /// Checks that a role of the auth method can give a login this name.
+    pub(crate) async fn check_claim(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
+        if self.mount.type_name() == "ldap" { Ok(()) } else { check_user_claim(steps, &self.mount, &self.alias).await }
     }
 
     /// Gives this login to an entity, in place of one that it has at the same method. Any account must claim it anew.
@@ -106,7 +114,7 @@ pub(crate) async fn add(
 }
 
 /// Refuses the login of somebody else, also by the address of their last login: they would not arrive as `name`.
-fn check_free(steps: &mut Steps<'_>, name: &str, mount: &Mount, login: &str) -> Result<(), Refusal> {
+pub(crate) fn check_free(steps: &mut Steps<'_>, name: &str, mount: &Mount, login: &str) -> Result<(), Refusal> {
     let worker = steps.context.worker;
     let person = names::find(worker, name)?.into_iter().find(|party| party.kind == Kind::Person).and_then(|it| it.id);
     let state = &mut Applied::of(worker)?;

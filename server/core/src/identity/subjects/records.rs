@@ -47,6 +47,12 @@ pub struct History {
     pub logins: Vec<AliasName>,
     /// See [`Entity::is_removed`].
     pub removed: bool,
+    /// Whether `people add`, `machine add` or `team apply` made it; `None` if a login or an earlier release did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_added: Option<bool>,
+    /// Whether it is disabled only because a team file lacked it, so that a file may enable it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unlisted: bool,
 }
 
 /// The name of an entity at one auth method.

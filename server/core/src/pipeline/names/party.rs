@@ -63,6 +63,11 @@ pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
         .to_owned()
 }
 
+/// Whether a command for teams made an entity. Earlier releases left only [`KIND_KEY`] as a mark.
+pub fn was_added(entity: &Entity) -> bool {
+    entity.history.is_added.unwrap_or_else(|| entity.metadata.contains_key(KIND_KEY))
+}
+
 impl Party {
     /// A name that means only this party. Rules accept it if the party has an id.
     pub fn reference(&self) -> String {

@@ -23,6 +23,8 @@ use crate::access::until;
 use crate::members;
 use crate::steps::{Steps, text};
 
+/// The seconds for which a login with a new role lasts.
+pub(crate) const TOKEN_TTL_S: i64 = 3600;
 const DEFAULT_OVERLAP: &str = "7d";
 /// The `secret_id_ttl` that release 0.18 gave to every machine.
 const FORMER_TTL_S: i64 = 30 * 86_400;
@@ -113,15 +115,12 @@ pub(super) async fn add(
     lines: &Lines,
     rights: &members::RightsChange,
 ) -> Result<MemberResult, Refusal> {
-    if machine.issuer.is_some() || machine.issuer_ca.is_some() {
-        return Err(Refusal::malformed("an issuer needs `github`, `gitlab` or `kubernetes`"));
-    }
     let now = steps.context.worker.app.barrier.effective_now();
     let until = machine.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
 
     let mount = steps.shared_method("approle", machine.mount.as_deref()).await?;
     let role = Role { mount: &mount, name: &machine.name };
-    steps.create(&role.path(), &json!({ "token_ttl": "1h" })).await?;
+    steps.create(&role.path(), &json!({ "token_ttl": TOKEN_TTL_S })).await?;
     let role_id = role.id(steps).await?;
     let entity = create_entity(steps, machine, &mount, &role_id).await?;
     let issued = steps.post(&format!("{}/secret-id", role.path()), &json!({})).await?;

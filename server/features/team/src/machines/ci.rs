@@ -1,5 +1,7 @@
 //! The login of a job of GitHub Actions or GitLab CI.
 
+use std::sync::Arc;
+
 use keyward_api::routes::team::CHANGE_MACHINE_BRANCH;
 use keyward_api::team::NewMachine;
 use keyward_core::error::Refusal;
@@ -7,6 +9,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::tables::mounts::Mount;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -15,6 +18,7 @@ use super::{Login, check_word, create_entity, was_added};
 use crate::members;
 use crate::steps::{Steps, items};
 
+pub(crate) const DEFAULT_BRANCH: &str = "main";
 /// Only those who may write to the repository cause these. `pull_request_target`, `workflow_run` and `issue_comment`
 /// also have the default branch as their `ref`, but a stranger's pull request starts them.
 const GITHUB_EVENTS: &[&str] = &["push", "workflow_dispatch", "schedule", "repository_dispatch"];
@@ -22,76 +26,122 @@ const GITHUB_EVENTS: &[&str] = &["push", "workflow_dispatch", "schedule", "repos
 const GITLAB_SOURCES: &[&str] = &["push", "web", "schedule", "api", "trigger", "pipeline", "parent_pipeline", "chat"];
 
 #[derive(Clone, Copy)]
-pub(super) enum System {
+pub(crate) enum System {
     GitHub,
     GitLab,
+}
+
+/// The jobs that may log in as one machine.
+pub(crate) struct Job<'a> {
+    pub(crate) system: System,
+    pub(crate) project: &'a str,
+    /// The number of the project, which is the alias.
+    pub(crate) id: String,
+    /// `None` for the jobs of pull requests.
+    pub(crate) branch: Option<&'a str>,
 }
 
 pub(super) async fn add(
     steps: &mut Steps<'_>,
     machine: &NewMachine,
     lines: &Lines,
-    system: System,
-    project: &str,
+    job: &Job<'_>,
 ) -> Result<Login, Refusal> {
-    let name = &machine.name;
-    let (field, issuer, id_claim) = match system {
-        System::GitHub => ("github", "https://token.actions.githubusercontent.com", "repository_id"),
-        System::GitLab => ("gitlab", "https://gitlab.com", "project_id"),
-    };
-    let branch = branch_name(machine.branch.as_deref().unwrap_or("main"))?;
-    check_word(field, project, "-._/")?;
+    let mount = job.enable(steps, machine).await?;
+    let entity = create_entity(steps, machine, &mount, &job.id).await?;
+    job.write_role(steps, machine, lines, &mount).await?;
 
-    let is_url = matches!(project.rsplit_once('.'), Some((_, "git")))
-        || match system {
-            System::GitHub => project.split('/').count() > 2,
-            System::GitLab => project.starts_with("gitlab.com/"),
+    Ok(Login { entity, instructions: job.instructions(lines, &mount, &machine.name), manifest: None })
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn of(machine: &'a NewMachine, system: System, project: &'a str) -> Result<Self, Refusal> {
+        let field = system.field();
+        let branch = match (machine.pull_requests, machine.branch.as_deref()) {
+            (true, Some(_)) => return Err(Refusal::malformed("give only one of `branch` and `pull_requests`")),
+            (true, None) => None,
+            (false, given) => Some(branch_name(given.unwrap_or(DEFAULT_BRANCH))?),
         };
-    if is_url || !project.contains('/') || project.split('/').any(str::is_empty) {
-        return Err(Refusal::malformed(format!("`{field}` must be OWNER/NAME, without a host or `.git`")));
-    }
-    let Some(id) = machine.id.as_ref().and_then(|id| id.parse::<u64>().ok()).map(|id| id.to_string()) else {
-        return Err(Refusal::malformed(format!(
-            "`id` must be the number of `{project}`: a name can pass to another owner"
-        )));
-    };
+        check_word(field, project, "-._/")?;
 
-    // The name is bound too, since a mistyped id is that of a stranger's project.
-    let mut claims = match system {
-        System::GitHub => json!({ id_claim: id, "repository": project }),
-        System::GitLab => {
-            json!({ id_claim: id, "project_path": project, "ref_type": "branch", "ref_protected": "true" })
+        let is_url = matches!(project.rsplit_once('.'), Some((_, "git")))
+            || match system {
+                System::GitHub => project.split('/').count() > 2,
+                System::GitLab => project.starts_with("gitlab.com/"),
+            };
+        if is_url || !project.contains('/') || project.split('/').any(str::is_empty) {
+            return Err(Refusal::malformed(format!("`{field}` must be OWNER/NAME, without a host or `.git`")));
         }
-    };
-    system.bind_branch(&mut claims, branch);
+        let Some(id) = machine.id.as_ref().and_then(|id| id.parse::<u64>().ok()).map(|id| id.to_string()) else {
+            return Err(Refusal::malformed(format!(
+                "`id` must be the number of `{project}`: a name can pass to another owner"
+            )));
+        };
+        Ok(Self { system, project, id, branch })
+    }
 
-    // The roles of a mount share its aliases. In a common mount, a job of another branch would get this entity's rights.
-    let mount = steps.enable("jwt", &machine.mount.clone().unwrap_or_else(|| format!("{field}-{name}"))).await?;
-    let config = json!({
-        "oidc_discovery_url": machine.issuer.as_deref().unwrap_or(issuer),
-        "oidc_discovery_ca_pem": machine.issuer_ca.as_deref().unwrap_or_default(),
-    });
-    steps.post(&format!("{}config", mount.path), &config).await?;
-    let entity = create_entity(steps, machine, &mount, &id).await?;
-    let audiences: Vec<_> = [&lines.address].into_iter().chain(&machine.audience).collect();
-    let role = json!({
-        "role_type": "jwt",
-        "user_claim": id_claim,
-        "bound_audiences": audiences,
-        "bound_claims": claims,
-        // The token of a finished job ends soon. A running job renews its own, for as long as GitHub lets it run.
-        "token_ttl": "10m",
-        "token_max_ttl": "6h",
-    });
-    steps.post(&format!("{}role/{name}", mount.path), &role).await?;
+    /// The roles of a mount share its aliases. In a common mount, a job of another branch would get this entity's rights.
+    pub(super) async fn enable(&self, steps: &mut Steps<'_>, machine: &NewMachine) -> Result<Arc<Mount>, Refusal> {
+        let path = machine.mount.clone().unwrap_or_else(|| self.system.usual_mount(&machine.name));
+        let mount = steps.enable("jwt", &path).await?;
+        let config = json!({
+            "oidc_discovery_url": machine.issuer.as_deref().unwrap_or(self.system.issuer()),
+            "oidc_discovery_ca_pem": machine.issuer_ca.as_deref().unwrap_or_default(),
+        });
+        steps.post(&format!("{}config", mount.path), &config).await?;
+        Ok(mount)
+    }
 
-    let path = auth_mount_name(&mount);
-    let job = match system {
-        System::GitHub => lines.github(path, name),
-        System::GitLab => lines.gitlab(path, name),
-    };
-    let instructions = format!("# In a job of {project} {}:\n{job}", system.describe(&claims, branch));
-    Ok(Login { entity, instructions, manifest: None })
+    pub(super) async fn write_role(
+        &self,
+        steps: &Steps<'_>,
+        machine: &NewMachine,
+        lines: &Lines,
+        mount: &Mount,
+    ) -> Result<(), Refusal> {
+        let audiences: Vec<_> = [&lines.address].into_iter().chain(&machine.audience).collect();
+        let role = json!({
+            "role_type": "jwt",
+            "user_claim": self.system.id_claim(),
+            "bound_audiences": audiences,
+            "bound_claims": self.claims(),
+            // The token of a finished job ends soon. A running job renews its own, for as long as GitHub lets it run.
+            "token_ttl": "10m",
+            "token_max_ttl": "6h",
+        });
+        steps.post(&format!("{}role/{}", mount.path, machine.name), &role).await.map(drop)
+    }
+
+    /// The printed lines of a job that logs in with `role`.
+    pub(super) fn instructions(&self, lines: &Lines, mount: &Mount, role: &str) -> String {
+        let path = auth_mount_name(mount);
+        let job = match self.system {
+            System::GitHub => lines.github(path, role),
+            System::GitLab => lines.gitlab(path, role),
+        };
+        let when = match self.branch {
+            Some(branch) => self.system.describe(&self.claims(), branch),
+            None => format!("for a pull request ({})", self.system.pull_request_event()),
+        };
+        format!("# In a job of {} {when}:\n{job}", self.project)
+    }
+
+    /// The name is bound too, since a mistyped id is that of a stranger's project.
+    fn claims(&self) -> Value {
+        let system = self.system;
+        let mut claims = json!({ system.id_claim(): self.id, system.name_claim(): self.project });
+        let Some(branch) = self.branch else {
+            claims[system.event_claim()] = system.pull_request_event().into();
+            return claims;
+        };
+
+        if matches!(system, System::GitLab) {
+            claims["ref_type"] = "branch".into();
+            claims["ref_protected"] = "true".into();
+        }
+        system.bind_branch(&mut claims, branch);
+        claims
+    }
 }
 
 pub(crate) async fn change_branch(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -119,11 +169,13 @@ pub(crate) async fn change_branch(context: &Context<'_>, name: &str) -> Result<A
 
     let role = steps.get(&path).await?;
     let mut claims = role["data"]["bound_claims"].clone();
-    let system = match role["data"]["user_claim"].as_str() {
-        Some("repository_id") => System::GitHub,
-        Some("project_id") => System::GitLab,
-        _ => return Err(no_job()),
-    };
+    let system = role["data"]["user_claim"].as_str().and_then(System::with_id_claim).ok_or_else(no_job)?;
+    if system.admits_pull_requests(&claims) {
+        return Err(Refusal::malformed(format!(
+            "`{}` is for the jobs of pull requests, so it has no branch",
+            party.name
+        )));
+    }
     system.bind_branch(&mut claims, branch);
 
     // A write resets the two types unless it names them.
@@ -135,6 +187,55 @@ pub(crate) async fn change_branch(context: &Context<'_>, name: &str) -> Result<A
 }
 
 impl System {
+    pub(super) fn with_id_claim(claim: &str) -> Option<Self> {
+        [Self::GitHub, Self::GitLab].into_iter().find(|system| system.id_claim() == claim)
+    }
+
+    /// Its name in requests.
+    pub(crate) const fn field(self) -> &'static str {
+        match self {
+            Self::GitHub => "github",
+            Self::GitLab => "gitlab",
+        }
+    }
+
+    /// The issuer of its cloud.
+    pub(crate) const fn issuer(self) -> &'static str {
+        match self {
+            Self::GitHub => "https://token.actions.githubusercontent.com",
+            Self::GitLab => "https://gitlab.com",
+        }
+    }
+
+    pub(super) fn usual_mount(self, machine: &str) -> String {
+        format!("{}-{machine}", self.field())
+    }
+
+    pub(super) const fn id_claim(self) -> &'static str {
+        match self {
+            Self::GitHub => "repository_id",
+            Self::GitLab => "project_id",
+        }
+    }
+
+    pub(super) const fn name_claim(self) -> &'static str {
+        match self {
+            Self::GitHub => "repository",
+            Self::GitLab => "project_path",
+        }
+    }
+
+    const fn pull_request_event(self) -> &'static str {
+        match self {
+            Self::GitHub => "pull_request",
+            Self::GitLab => "merge_request_event",
+        }
+    }
+
+    pub(super) fn admits_pull_requests(self, claims: &Value) -> bool {
+        claims["ref"].is_null() && claims[self.event_claim()] == self.pull_request_event()
+    }
+
     /// The claim that says what started a job.
     const fn event_claim(self) -> &'static str {
         match self {
@@ -143,7 +244,7 @@ impl System {
         }
     }
 
-    fn bind_branch(self, claims: &mut Value, branch: &str) {
+    pub(super) fn bind_branch(self, claims: &mut Value, branch: &str) {
         let (reference, events) = match self {
             Self::GitHub => (format!("refs/heads/{branch}"), GITHUB_EVENTS),
             Self::GitLab => (branch.to_owned(), GITLAB_SOURCES),

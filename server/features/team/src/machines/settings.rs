@@ -1,0 +1,67 @@
+//! Reads a machine's login back as the settings with which it would be added. It checks no right.
+
+use keyward_api::team::NewMachine;
+use keyward_auth::jwt::job;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::names::{Login, Party};
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts;
+use keyward_state::Draft;
+
+use super::ci::{DEFAULT_BRANCH, System};
+
+/// The name and the settings of the login, without those that are the default. `None` if `machine add` makes no such
+/// login, or the role of a job is gone.
+pub(crate) fn of(worker: &Worker, party: &Party) -> Result<Option<NewMachine>, Refusal> {
+    for login in &party.logins {
+        let mut machine = NewMachine { name: party.name.clone(), ..NewMachine::default() };
+        let mut usual_mount = login.mount.type_name().to_owned();
+        match login.mount.type_name() {
+            "approle" => {}
+            "kubernetes" if login.alias.as_ref().is_some_and(|alias| alias.contains('/')) => {
+                machine.kubernetes.clone_from(&login.alias);
+            }
+            "jwt" => {
+                let Some(system) = read_job(worker, login, &mut machine)? else { continue };
+                usual_mount = system.usual_mount(&party.name);
+            }
+            _ => continue,
+        }
+
+        machine.mount = Some(auth_mount_name(&login.mount).to_owned()).filter(|path| *path != usual_mount);
+        return Ok(Some(machine));
+    }
+    Ok(None)
+}
+
+/// Lets only the jobs of this branch log in with the role of `login`.
+pub(crate) fn set_branch(draft: &mut Draft<'_>, login: &Login, system: System, branch: &str) -> Result<(), Refusal> {
+    mounts::ensure_unchanged(draft, &login.mount)?;
+    let role = login.role.as_deref().ok_or(Refusal::Absent)?;
+    job::change_claims(draft, login.mount.id, role, |claims| system.bind_branch(claims, branch))
+}
+
+fn read_job(worker: &Worker, login: &Login, machine: &mut NewMachine) -> Result<Option<System>, Refusal> {
+    let Some(name) = &login.role else { return Ok(None) };
+    let Some(role) = job::find(worker, login.mount.id, name)? else { return Ok(None) };
+    let Some(system) = System::with_id_claim(&role.user_claim) else { return Ok(None) };
+
+    let claim = |name: &str| role.claims[name].as_str();
+    let reference = claim("ref").map(|it| it.strip_prefix("refs/heads/").unwrap_or(it));
+    machine.pull_requests = system.admits_pull_requests(&role.claims);
+    let (Some(project), Some(id)) = (claim(system.name_claim()), claim(system.id_claim())) else { return Ok(None) };
+    if reference.is_none() && !machine.pull_requests {
+        return Ok(None);
+    }
+
+    match system {
+        System::GitHub => machine.github = Some(project.to_owned()),
+        System::GitLab => machine.gitlab = Some(project.to_owned()),
+    }
+    machine.id = Some(id.to_owned());
+    machine.branch = reference.filter(|branch| *branch != DEFAULT_BRANCH).map(str::to_owned);
+    machine.issuer = Some(role.issuer).filter(|issuer| issuer != system.issuer());
+    machine.issuer_ca = Some(role.issuer_ca).filter(|pem| !pem.is_empty());
+    Ok(Some(system))
+}
