@@ -3,6 +3,7 @@
 //! Each move of `current` is a [`Step`], which the secret's [`ChangeLog`] keeps. Steps that the log lacks, as in older
 //! data and in other stores, are derived by comparing the stored versions.
 
+mod kept;
 mod log;
 mod step;
 mod undo;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use keyward_model::{SecretBytes, Timestamp};
 
+pub use self::kept::Replaced;
 pub use self::log::ChangeLog;
 pub use self::step::{Cause, Step};
 use self::step::{Effect, Listing};

@@ -8,8 +8,8 @@ use super::{Deletion, KvError, SecretRecord};
 
 /// Number of versions retained if neither the mount nor the key sets a limit.
 const VERSIONS_DEFAULT: u32 = 10;
-/// The same once single variables were edited. Each edit adds a version, and must not soon erase the previous values of
-/// the other variables. To keep only the versions that have such a value would show whether a writer's guess was right.
+/// The same once single variables were edited. Of these, the versions that hold the previous value of a variable are
+/// erased last.
 pub const EDITED_VERSIONS_DEFAULT: u32 = 64;
 
 /// The `config` of a mount. New mounts start with the default.
@@ -81,6 +81,11 @@ impl KvConfig {
             0 => u64::from(VERSIONS_DEFAULT),
             max => u64::from(max),
         }
+    }
+
+    /// Whether the versions of `record` that hold a previous value outlast later ones.
+    pub(super) fn keeps_previous_values(&self, record: &SecretRecord) -> bool {
+        record.log.has_edits && self.max_versions == 0 && record.max_versions == 0
     }
 
     /// Returns the scheduled deletion of a version of `record` written or undeleted at `now`: after the shorter of the

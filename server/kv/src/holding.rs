@@ -121,7 +121,7 @@ impl SecretRecord {
     /// Whether the next write must be followed by [`SecretRecord::note_values`].
     pub fn must_note_values(&self, config: &KvConfig) -> bool {
         // The last version that was noted must still be there, for a comparison with the next one.
-        self.newest.saturating_sub(self.history.through) + 1 >= config.version_limit(self).min(UNNOTED_MAX)
+        self.newest.saturating_sub(self.history.through) + 1 >= self.window(config).min(UNNOTED_MAX)
     }
 
     /// Notes the values of the versions that are new since the last call, and the credentials that they have replaced.

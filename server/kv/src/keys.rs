@@ -170,7 +170,7 @@ impl SecretRecord {
 
     /// Whether the next write may erase a version that [`SecretRecord::key_changes`] needs.
     pub fn is_losing_key_changes(&self, config: &KvConfig) -> bool {
-        let erased = (self.newest + 1).saturating_sub(config.version_limit(self));
+        let erased = (self.newest + 1).saturating_sub(self.window(config));
         erased >= self.keys.saved_version.max(1) || self.keys.pinned.contains_key(&erased)
     }
 

@@ -1,5 +1,6 @@
 //! Version operations: write, delete, undelete, destroy and pruning.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_model::Timestamp;
@@ -95,7 +96,7 @@ impl SecretRecord {
         }
 
         self.updated = now;
-        Ok(Written { number, erase: self.prune(config.version_limit(self)) })
+        Ok(Written { number, erase: self.prune(config) })
     }
 
     /// Moves `current` to `number` and `previous` to where it was; `demoted` is what the former current version becomes
@@ -129,25 +130,48 @@ impl SecretRecord {
         }
     }
 
-    /// Removes the versions outside a window of the newest `limit`. Returns the blobs to erase.
-    fn prune(&mut self, limit: u64) -> Vec<u64> {
-        if self.newest.saturating_sub(self.oldest) < limit {
+    /// The number of newest versions that the next write is sure to keep, with its own.
+    pub(super) fn window(&self, config: &KvConfig) -> u64 {
+        let limit = config.version_limit(self);
+        let next = self.newest + 1;
+        if !config.keeps_previous_values(self) {
+            return limit;
+        }
+        let last_pruned = last_outside(next, limit, &self.previous_holders());
+        last_pruned.map_or(limit, |last| next.saturating_sub(last.max(self.oldest)))
+    }
+
+    /// Removes the versions outside a window of the newest ones. Returns the blobs to erase.
+    ///
+    /// Each earlier version that is kept for a previous value makes the window smaller by one.
+    fn prune(&mut self, config: &KvConfig) -> Vec<u64> {
+        let keeps_previous = config.keeps_previous_values(self);
+        let mut kept = if keeps_previous { self.previous_holders() } else { BTreeSet::new() };
+        let Some(mut last_pruned) = last_outside(self.newest, config.version_limit(self), &kept) else {
+            return Vec::new();
+        };
+
+        let aliases = &self.aliases;
+        let previous = aliases.previous.map_or(0, |pointer| pointer.version);
+        kept.extend(self.rotations().iter().flat_map(|it| [it.lock.from, it.lock.to, previous]));
+        // The values that this write replaces are noted only after it.
+        kept.extend(keeps_previous.then_some(previous));
+        let current = aliases.current.map(|pointer| pointer.version);
+        let is_kept = |number: u64| Some(number) == current || aliases.references(number) || kept.contains(&number);
+
+        // Watchers take a single erased version to be the last one outside the window. So the window also moves when a
+        // version far below it has lost its purpose.
+        if keeps_previous && self.versions.iter().any(|it| it.number < self.oldest && !is_kept(it.number)) {
+            last_pruned = last_pruned.max(self.oldest);
+        }
+        if last_pruned < self.oldest {
             return Vec::new();
         }
-
-        let last_pruned = self.newest.saturating_sub(limit);
         self.oldest = last_pruned + 1;
 
         let mut erase = Vec::new();
-        let aliases = &self.aliases;
-        let current = self.aliases.current.map(|pointer| pointer.version);
-        let previous = aliases.previous.map_or(0, |pointer| pointer.version);
-        let held: Vec<_> = self.rotations().iter().flat_map(|it| [it.lock.from, it.lock.to, previous]).collect();
         self.versions.retain(|version| {
-            let keep = version.number > last_pruned
-                || Some(version.number) == current
-                || aliases.references(version.number)
-                || held.contains(&version.number);
+            let keep = version.number > last_pruned || is_kept(version.number);
             if !keep && version.status != Status::Destroyed {
                 erase.push(version.blob);
             }
@@ -219,6 +243,12 @@ impl SecretRecord {
         }
         changed
     }
+}
+
+/// The last version outside the window, if `limit` versions are kept and these `holders` are among them. `None` until
+/// there were that many.
+fn last_outside(newest: u64, limit: u64, holders: &BTreeSet<u64>) -> Option<u64> {
+    Some(holders.iter().fold(newest.checked_sub(limit)?, |last, holder| last + u64::from(*holder <= last)))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use keyward_model::Timestamp;
 use keyward_model::encoding::{DecodeError, EncodeError};
 
 use super::STEPS_MAX;
+use super::kept::PreviousValues;
 use super::step::{Cause, Effect, Listing, Step};
 use crate::attribution::intern_attribution;
 use crate::keys::each_member;
@@ -20,7 +21,8 @@ const NAME_BYTES_MAX: usize = 32 << 10;
 /// The bytes that are stored beside each name.
 const ENTRY_BYTES: usize = 3;
 
-/// The stored form: the flag, the callers, and each step after the 1-based index of its caller.
+/// The stored form: the flag, the callers, and each step after the 1-based index of its caller. The
+/// [`PreviousValues`] may follow, which release 0.22 skips.
 type Stored<A, S> = (bool, Vec<A>, Vec<(usize, S)>);
 
 /// The part of a record that says what happened to its variables.
@@ -30,9 +32,16 @@ pub struct ChangeLog {
     pub has_edits: bool,
     /// The newest first.
     pub(super) steps: Vec<Step>,
+    /// `None` until the first step that notes them.
+    pub(super) previous: Option<PreviousValues>,
 }
 
 impl ChangeLog {
+    /// Keeps the same versions as `other`, which is the log of a secret whose versions arrive with their numbers.
+    pub fn keep_versions_of(&mut self, other: &Self) {
+        self.previous.clone_from(&other.previous);
+    }
+
     /// The version that the last step led to; 0 for none.
     pub(super) fn newest_version(&self) -> u64 {
         self.steps.first().map_or(0, |step| step.version)
@@ -58,16 +67,21 @@ impl ChangeLog {
         }
 
         let stored: Stored<&Attribution, &Step> = (self.has_edits, callers, steps);
-        postcard::serialize_with_flavor(&stored, Vec::with_capacity(64 + 48 * self.steps.len()))
+        let out: Vec<u8> = postcard::serialize_with_flavor(&stored, Vec::with_capacity(64 + 48 * self.steps.len()))?;
+        match &self.previous {
+            Some(previous) => postcard::serialize_with_flavor(previous, out),
+            None => Ok(out),
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (has_edits, callers, steps): Stored<Attribution, Step> = postcard::from_bytes(bytes)?;
+        let ((has_edits, callers, steps), rest) = postcard::take_from_bytes::<Stored<Attribution, Step>>(bytes)?;
+        let previous = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest)?) };
         let callers: Vec<_> = callers.into_iter().map(Arc::new).collect();
         let caller = |position: usize| callers.get(position.checked_sub(1)?).cloned();
 
         let steps = steps.into_iter().map(|(position, step)| Step { by: caller(position), ..step }).collect();
-        Ok(Self { has_edits, steps })
+        Ok(Self { has_edits, steps, previous })
     }
 }
 

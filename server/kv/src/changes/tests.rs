@@ -14,11 +14,14 @@ struct Secret {
     record: SecretRecord,
     values: BTreeMap<u64, Value>,
     is_logged: bool,
+    /// Whether the next writers may not read.
+    is_blind: bool,
 }
 
 impl Secret {
     fn new(is_logged: bool, first: Value) -> Self {
-        let mut secret = Self { record: SecretRecord::new(Id::ZERO, Timestamp(1)), values: BTreeMap::new(), is_logged };
+        let record = SecretRecord::new(Id::ZERO, Timestamp(1));
+        let mut secret = Self { record, values: BTreeMap::new(), is_logged, is_blind: false };
         secret.put("ann", first);
         secret
     }
@@ -66,7 +69,10 @@ impl Secret {
         let unlogged = self.record.unlogged_steps(&mut self.open());
         change(&mut self.record);
         if self.is_logged && step.from > 0 {
-            step.compare(Some(&self.bytes(step.from)), self.bytes(step.version).expose(), written);
+            let value = self.bytes(step.version);
+            step.compare(Some(&self.bytes(step.from)), value.expose(), written);
+            let sent = written.map_or(Replaced::Whole(value.expose()), Replaced::Named);
+            self.record.note_previous(&step, &unlogged, if self.is_blind { sent } else { Replaced::Compared });
             self.record.log_step(step, unlogged);
         }
         self.record = SecretRecord::decode(&self.record.encode().unwrap()).unwrap();
@@ -81,6 +87,10 @@ impl Secret {
             format!("{sign}{} {} {actor}{doubt}", change.name, change.version)
         };
         self.record.variable_changes(comparison, Undos::Logged, &mut self.open()).iter().map(line).collect()
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.record.versions.iter().map(|version| version.number).collect()
     }
 
     fn previous(&self, name: &str) -> Previous {
@@ -132,9 +142,74 @@ fn a_previous_value_outlasts_edits_unless_the_versions_are_limited() {
         let mut secret = Secret::new(true, json!({"A": 1}));
         secret.record.max_versions = max_versions;
         secret.set("bob", "A", 2);
-        (0..50).for_each(|value| secret.set("eve", "B", value));
+        (0..150).for_each(|value| secret.set("eve", "B", value));
         assert_eq!(secret.previous("A"), expected);
     }
+}
+
+#[test]
+fn versions_without_a_previous_value_are_erased_first() {
+    let mut secret = Secret::new(true, json!({"A": 1, "B": 1, "GONE": 1}));
+    secret.set("bob", "A", 2);
+    secret.put("bob", json!({"A": 2, "B": 1}));
+    (2..100).for_each(|value| secret.set("eve", "B", value));
+    assert_eq!(secret.numbers(), [1, 2].into_iter().chain(40..=101).collect::<Vec<_>>());
+    assert_eq!([secret.previous("A"), secret.previous("GONE")], [Previous::Version(1), Previous::Version(2)]);
+
+    // New variables have no previous value, and the first version loses its purpose.
+    secret.set("bob", "A", 3);
+    (0..70).for_each(|number| secret.set("eve", &format!("NEW{number}"), 1));
+    assert_eq!(secret.numbers(), [2, 100, 101].into_iter().chain(112..=172).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_oldest_previous_values_give_way_at_the_limit() {
+    let names: Vec<_> = (0..80).map(|number| format!("V{number}")).collect();
+    let mut secret = Secret::new(true, names.iter().map(|name| (name.clone(), json!(0))).collect());
+    names.iter().for_each(|name| secret.set("bob", name, 1));
+    assert_eq!(secret.numbers(), (18..=81).collect::<Vec<_>>());
+
+    for value in 2..80 {
+        secret.set("eve", "V79", value);
+        assert!(secret.numbers().len() <= 64, "{:?}", secret.numbers());
+    }
+    assert_eq!([secret.previous("V0"), secret.previous("V20")], [Previous::Gone(1), Previous::Version(21)]);
+}
+
+#[test]
+fn the_kept_versions_are_the_same_for_a_right_and_a_wrong_guess() {
+    for (is_whole, is_noted) in [(false, true), (true, true), (false, false), (true, false)] {
+        let kept = [2, 3].map(|guess| {
+            let mut secret = Secret::new(true, json!({"A": 1, "B": 1}));
+            secret.set("bob", "A", 2);
+            secret.is_blind = true;
+            if is_whole {
+                secret.put("eve", json!({"A": guess, "B": 1}));
+            } else {
+                secret.set("eve", "A", guess);
+            }
+            // Release 0.22 stores the log without the notes.
+            secret.record.log.previous.take_if(|_| !is_noted);
+
+            let mut kept = Vec::new();
+            for level in 0..80 {
+                secret.set("eve", "B", level);
+                kept.push(secret.numbers());
+            }
+            kept
+        });
+        assert_eq!(kept[0], kept[1]);
+        assert!(kept[0][79].contains(&2));
+    }
+}
+
+#[test]
+fn the_previous_release_reads_a_log_with_notes() {
+    let mut secret = Secret::new(true, json!({"A": 1}));
+    secret.set("bob", "A", 2);
+    let bytes = secret.record.log.encode().unwrap();
+    let (has_edits, _, steps): (bool, Vec<Attribution>, Vec<(usize, Step)>) = postcard::from_bytes(&bytes).unwrap();
+    assert_eq!((has_edits, steps.len()), (true, 2));
 }
 
 #[test]

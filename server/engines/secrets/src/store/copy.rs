@@ -542,6 +542,7 @@ impl Writer<'_> {
         for (number, value) in &versions.values {
             if keeps_numbers {
                 record.newest = number.saturating_sub(1);
+                record.log.keep_versions_of(&settings.log);
             }
 
             if adopts && settings.delete_version_after > 0 {

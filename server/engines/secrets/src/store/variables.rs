@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_core::audit::references;
-use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, KeySource, Read, ReadMetadata, Reason};
+use keyward_core::authorization::secret::{
+    Authorization, Change, KeyEdit, KeySource, Read, ReadMetadata, Reason, VersionSelector,
+};
 use keyward_core::error::{Problem, Refusal};
-use keyward_kv::changes::{Cause, Comparison, Open, Step, Undos, VariableChange};
+use keyward_kv::changes::{Cause, Comparison, Open, Replaced, Step, Undos, VariableChange};
 use keyward_kv::keys::{each_member, members};
 use keyward_kv::{Attribution, Resolution, SecretRecord, Selector, Version};
 use keyward_model::SecretBytes;
@@ -109,10 +111,12 @@ impl Served {
             return;
         };
         let mut step = Step::new(self.number, version.number, draft.now(), cause, by);
-        if let Ok(value) = rows::open_in(draft, record, version) {
+        let value = rows::open_in(draft, record, version).ok();
+        if let Some(value) = &value {
             step.compare(self.value.as_ref(), value.expose(), written);
         }
-        self.add(record, step, cause);
+        let whole = Replaced::Whole(value.as_ref().map(|value| value.expose().as_slice()).unwrap_or_default());
+        self.add(record, step, cause, written.map_or(whole, Replaced::Named));
     }
 
     /// Like [`Served::log`], after a caller's `change` has made `value` current. It names the variables in the audit too.
@@ -133,30 +137,36 @@ impl Served {
         let mut step = Step::new(self.number, record.current_number(), draft.now(), cause, by);
         step.compare(self.value.as_ref(), value, edit.as_ref().map(|edit| edit.names.as_slice()));
 
+        let is_reader = is_reader(change, record);
         if edit.is_none()
             && let Some(mut changed) = step.changed_names()
         {
             // A writer who reads the audit log would otherwise see that a guess was right.
             let written;
-            // A write does not wait for a remote decision point to say that its writer is a reader.
-            let is_known = !change.worker().needs_remote_permit() && rows::is_disclosed(&record.attributes);
             let keeps_a_value = each_member(value).any(|(name, _)| !changed.contains(&*name));
-            if keeps_a_value && change.authorizer().is_some() && !(is_known && change.may_read(None)?) {
+            if keeps_a_value && !is_reader {
                 written = members(value);
                 changed.extend(written.keys().map(|name| &**name));
             }
             audit_names(change, &changed)?;
         }
 
-        self.add(record, step, cause);
+        // The versions that are kept would show it too.
+        let replaced = match &edit {
+            _ if is_reader => Replaced::Compared,
+            Some(edit) => Replaced::Named(&edit.names),
+            None => Replaced::Whole(value),
+        };
+        self.add(record, step, cause, replaced);
         Ok(())
     }
 
-    fn add(self, record: &mut SecretRecord, step: Step, cause: Cause) {
+    fn add(self, record: &mut SecretRecord, step: Step, cause: Cause, replaced: Replaced<'_>) {
         // A first version that was written whole is its own step, so many secrets need no log.
         if self.number == 0 && cause == Cause::Write {
             return;
         }
+        record.note_previous(&step, &self.unlogged, replaced);
         record.log_step(step, self.unlogged);
     }
 }
@@ -235,6 +245,15 @@ pub(super) async fn history<O>(secret: &Authorization<'_, O>) -> Result<Variable
     let found = find(secret, &fetched, Reason::Disclose)?;
     let changes = found.record.variable_changes(comparison, undos, &mut |version| found.open(version).ok());
     Ok(VariableHistory { changes, record: Arc::clone(&found.record) })
+}
+
+/// Whether the writer may read the whole secret. A write does not wait for a remote decision point to say so.
+fn is_reader(change: &Authorization<'_, Change>, record: &SecretRecord) -> bool {
+    let Some(caller) = change.authorizer() else { return true };
+    let read = Read::new(VersionSelector::Current, Reason::Copy);
+    !change.worker().needs_remote_permit()
+        && rows::is_disclosed(&record.attributes)
+        && caller.permits_locally(change.mount(), change.path(), &read).unwrap_or(false)
 }
 
 fn undos<O>(secret: &Authorization<'_, O>) -> Undos {

@@ -74,8 +74,13 @@ pub(super) async fn compare_secret(
 
     // The store does not know that an edited secret keeps more versions, and would erase previous values.
     let config = super::local_mount(source)?.kv.unwrap_or_default();
-    let limit = config.version_limit(&local);
-    if local.log.has_edits && config.max_versions == 0 && local.newest > u64::from(VERSIONS_DEFAULT) {
+    let since_oldest = local.stored().next().map_or(0, |oldest| local.newest + 1 - oldest.number);
+    let limit = config.version_limit(&local).max(since_oldest);
+    if local.log.has_edits
+        && config.max_versions == 0
+        && local.max_versions == 0
+        && local.newest > u64::from(VERSIONS_DEFAULT)
+    {
         local.max_versions = u32::try_from(limit).unwrap_or(u32::MAX);
     }
 
