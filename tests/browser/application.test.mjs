@@ -354,11 +354,10 @@ it('undoes a rename, an import and changes past the limit of versions', async ()
   assert.deepEqual(await stored('dev/undone'), { KEY: 'dev', OLD_KEY: 'x', N: 12 });
 });
 
-it('renames a variable that a program uses only by force, and gives its name to a new one', async () => {
+it('gives a renamed variable\'s name to a new one, and shows that a program would lose a variable', async () => {
   await write('dev/used', { KEY: 'old' });
   await root.put('sys/policies/acl/job', { policy: 'path "secret/data/dev/used" { capabilities = ["read"] }' });
   const { auth } = await root.post('auth/token/create', { policies: ['job'], display_name: 'job' });
-  await client(server.address, auth.client_token).get('secret/data/dev/used');
 
   await ann.open('application?path=secret/dev/used');
   await ann.press('Add variable');
@@ -367,18 +366,70 @@ it('renames a variable that a program uses only by force, and gives its name to 
   await choose('KEY', 'Rename');
   await page.getByLabel('New name').fill('FORMER');
   await dialogButton('Review').click();
-  assert.match(await ann.refused('Save in dev'), /programs have used/);
+  await ann.press('Save in dev');
+  assert.deepEqual(await stored('dev/used'), { FORMER: 'old', KEY: 'new' });
+
+  await client(server.address, auth.client_token).get('secret/data/dev/used');
+  await choose('KEY', 'Rename');
+  await page.getByLabel('New name').fill('LATER');
+  await dialogButton('Review').click();
+  assert.match(await page.locator('#review .harm').innerText(), /in-use/);
   await ann.settle();
   await ann.inspect('application-force');
-  assert.deepEqual(await stored('dev/used'), { KEY: 'old' });
-  await ann.press('Force it');
   assert.deepEqual(await stored('dev/used'), { FORMER: 'old', KEY: 'new' });
+  await ann.press('Save in dev');
+  assert.deepEqual(await stored('dev/used'), { FORMER: 'old', LATER: 'new' });
 
   await ann.open('form?kind=secret&do=rename&name=secret/dev/used');
   await ann.fill(null, { to: 'secret/dev/unused' });
-  assert.match(await ann.refused('Rename'), /programs have used/);
+  assert.match(await ann.refused('Rename'), /in-use/);
   await ann.button('Force it').click();
   await page.waitForURL(/unused/);
+});
+
+it('shows a broken reference in the review, whatever else the save changes', async () => {
+  const URL = 'db://app:${PASS}@db/wiki';
+  const review = async (name) => {
+    await ann.press('Review changes');
+    assert.match(await page.locator('#review .harm').innerText(), /^[^`]*breaks[^`]*$/);
+    assert.equal((await stored(name)).PASS, 'old');
+  };
+  const edits = {
+    emptied: ['NOTE', () => page.locator('[data-environment=dev] select').selectOption('empty')],
+    edited: ['URL', () => ann.field('New value of URL in dev').fill(`${URL}2`)],
+  };
+  for (const [name, [variable, edit]] of Object.entries(edits)) {
+    await write(`dev/${name}`, { PASS: 'old', URL, NOTE: 'text' });
+    await ann.open(`application?path=secret/dev/${name}`);
+    await choose('PASS in dev', 'Delete');
+    await choose(`${variable} in dev`, 'Edit');
+    await edit();
+    await review(`dev/${name}`);
+    await ann.press('Save in dev');
+    assert.equal((await stored(`dev/${name}`)).PASS, undefined);
+  }
+
+  await write('whole', { PASS: 'old', URL });
+  await ann.open('secret-edit?path=secret/whole&as=json');
+  await ann.fill(null, { json: JSON.stringify({ URL }) });
+  await review('whole');
+  await ann.submit('Save as current');
+  assert.deepEqual((await root.get('secret/data/whole')).data.data, { URL });
+});
+
+it('offers to force the harm that has come about since the review', async () => {
+  await write('dev/late', { KEY: 'old' });
+  await root.put('sys/policies/acl/late', { policy: 'path "secret/data/dev/late" { capabilities = ["read"] }' });
+  const { auth } = await root.post('auth/token/create', { policies: ['late'], display_name: 'late' });
+  await ann.open('application?path=secret/dev/late');
+  await choose('KEY in dev', 'Delete');
+  await ann.press('Review changes');
+  await client(server.address, auth.client_token).get('secret/data/dev/late');
+  assert.match(await ann.refused('Save in dev'), /in-use/);
+  await ann.settle();
+  assert.deepEqual(await stored('dev/late'), { KEY: 'old' });
+  await ann.press('Force it');
+  assert.deepEqual(await stored('dev/late'), {});
 });
 
 it('imports and shares no more than was chosen on the page of a secret', async () => {
@@ -478,7 +529,7 @@ it('names the later change that a staged version would undo', async () => {
   await ann.open(ann.link);
   await ann.press('Promote version 2');
   await page.getByRole('dialog').locator('button[value=yes]').click();
-  assert.match(await page.locator('.form-error .notice').innerText(), /undoes the later change of `?B`?:/);
+  assert.match(await page.locator('.form-error .notice').innerText(), /drops[^`]*\bB\b[^`]*$/);
   assert.deepEqual(await stored('staged'), { A: 'old', B: 'colleague' });
   await ann.button('Force it').click();
   await page.getByText('Version 2 is now current.').first().waitFor();

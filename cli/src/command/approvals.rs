@@ -220,7 +220,7 @@ fn config(session: &Session) -> Result<Config, CliError> {
 
 fn configure(session: &mut Session, change: &ConfigChange, force: &Force) -> Result<(), CliError> {
     let client = session.client()?;
-    let (call, response) = force.send(|force| {
+    let (call, response) = force.send_as_given(|force| {
         let call = SET_APPROVAL_SETTINGS.with(&ConfigChange { force: force.clone(), ..change.clone() });
         client.send_encoded(&call.request).map(|response| (call, response))
     })?;

@@ -116,6 +116,18 @@ impl Force {
         self.exchange(request, |error| is_rejected(error) || may_lack_evidence(error))
     }
 
+    /// Like [`Force::send`], for a route on which `true` does more than accept findings. A plain `-force` is sent at once.
+    ///
+    /// # Errors
+    /// As [`Force::send`].
+    pub(crate) fn send_as_given<T, E: Into<CliError>>(
+        &self,
+        mut request: impl FnMut(&Accepted) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        let given = self.given();
+        if given.is_all() { request(&given).map_err(Into::into) } else { self.send(request) }
+    }
+
     /// Sends one request with the flag as it was given, and asks nothing. It is for a step whose harm is accepted only
     /// with `-reason`.
     ///

@@ -22,7 +22,7 @@ fn a_request_is_listed_shown_and_answered() {
     run("root", "policy write ops ops.hcl").expect(0);
     run("root", "auth enable userpass").expect(0);
     shows("root", "approvals config", 0, "0 (off)");
-    shows("root", "approvals enable", 2, "force");
+    shows("root", "approvals enable", 1, "add -force=locks-out");
     let [alice, bob] = ["alice", "bob"].map(|name| {
         run("root", &format!("write auth/userpass/users/{name} password=secret token_policies=ops")).expect(0);
         let login = run("", &format!("write -field=token auth/userpass/login/{name} password=secret")).expect(0);

@@ -58,10 +58,15 @@ fn policy_change_is_previewed_and_needs_confirmation() {
 
 #[test]
 fn losing_own_permissions_requires_force() {
-    let server = server(validation(true));
+    let refusal = json!({"type": "urn:keyward:error:POLICY_NEEDS_FORCE", "title": "x", "code": "POLICY_NEEDS_FORCE"});
+    let server = server(validation(true)).once("POST /v1/policies/drafts/pd_1/activate", 409, refusal);
     let write = ["authz", "policy", "write", "pay", "-"];
     let run = server.run(&[&write[..], &["-yes"]].concat(), "x").expect(1);
-    assert!(run.err.contains("your own token would lose permissions") && run.err.contains("-force"), "{}", run.err);
+    assert!(
+        run.err.contains("your own token would lose permissions") && run.err.contains("-force=locks-out"),
+        "{}",
+        run.err
+    );
     assert_eq!(server.count(DRAFTS), 0);
     server.run(&[&write[..], &["-force"]].concat(), "x").expect(0);
     assert_eq!(server.body("POST /v1/policies/drafts/pd_1/activate"), json!({"force": true}));

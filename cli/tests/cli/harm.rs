@@ -1,5 +1,6 @@
 //! A command does no harm that it does not name, in a terminal or a script. The modules hold the cases.
 
+mod force;
 mod identity;
 mod operations;
 mod secrets;
@@ -22,7 +23,7 @@ struct Case<'a> {
     refusal: &'a str,
     /// Prints what `harmful` would change.
     state: &'a str,
-    /// A use of the same command that needs no flag. It runs before `harmful -force`.
+    /// A use of the same command that needs no flag. It runs before `harmful` is forced.
     harmless: &'a str,
 }
 
@@ -64,7 +65,10 @@ fn check(folder: &Path, variables: &[(&str, &str)], cases: &[Case<'_>]) {
 
         succeed(harmless);
         let before = succeed(state);
-        succeed(&format!("{harmful} -force"));
-        assert_ne!(in_script(state).1, before, "`{harmful} -force` changes nothing that `{state}` shows");
+        let (_, text) = in_script(harmful);
+        let kinds = text.rsplit_once("to do it anyway, add -force=").and_then(|(_, rest)| rest.lines().next());
+        let forced = format!("{harmful} -force={}", kinds.expect(&text));
+        succeed(&forced);
+        assert_ne!(in_script(state).1, before, "`{forced}` changes nothing that `{state}` shows");
     }
 }

@@ -5,6 +5,7 @@
 
 mod checks;
 mod clients;
+mod console;
 mod model;
 
 use std::collections::BTreeMap;
@@ -221,7 +222,7 @@ impl<'a> History<'a> {
         let current = current.to_string();
         // The version may be a staged one, which undoes later changes.
         let form =
-            [("path", path), ("alias", "current"), ("version", &*version), ("expected", &*current), ("forced", "true")];
+            [("path", path), ("alias", "current"), ("version", &*version), ("expected", &*current), ("accept", "true")];
         if let Err(refusal) = self.people[person].submit(page, &form) {
             return self.find("a live version cannot be served", &refusal);
         }

@@ -139,7 +139,7 @@ fn parameters(route: &str, path: &str) -> String {
     if let Some((_, form)) = route.split_once("&do=") {
         let copy = COPIES.fetch_add(1, Ordering::Relaxed);
         return format!(
-            "name=secret/{path}&confirm=secret/{path}&to=secret/open/{form}{copy}&ttl=1h&older=1&forced=true&all=true"
+            "name=secret/{path}&confirm=secret/{path}&to=secret/open/{form}{copy}&ttl=1h&older=1&accept=true&all=true"
         );
     }
     if route == "POST /ui/environments-table" {

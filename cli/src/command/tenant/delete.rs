@@ -52,9 +52,7 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
 
     let delete =
         |force: &Accepted| client.plain().find(&DELETE_TENANT.at([name], &TenantDeletion { force: force.clone() }));
-    // A plain `-force` also drops leases, so it must reach the server even if nothing is refused.
-    let accepted = force.accepted();
-    let deleted = if accepted.is_all() { delete(&accepted)? } else { force.send(delete)? };
+    let deleted = force.send_as_given(delete)?;
     let id = deleted.ok_or_else(|| named.absent())?.id;
     let deadline = Deadline::after(*wait);
     let mut reported = None;

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 #[derive(Default)]
 struct State {
     responses: BTreeMap<String, (u16, Value)>,
+    first_responses: BTreeMap<String, (u16, Value)>,
     otherwise: Option<(u16, Value)>,
     headers: Vec<(&'static str, &'static str)>,
     seen: Vec<(String, HeaderMap, Bytes)>,
@@ -56,6 +57,12 @@ impl Responder {
     /// Registers the response to `METHOD /path?query`. Null means an empty body.
     pub(crate) fn on(self, request: &str, status: u16, body: Value) -> Self {
         self.state.lock().unwrap().responses.insert(request.to_owned(), (status, body));
+        self
+    }
+
+    /// Registers a response that only the first such request gets.
+    pub(crate) fn once(self, request: &str, status: u16, body: Value) -> Self {
+        self.state.lock().unwrap().first_responses.insert(request.to_owned(), (status, body));
         self
     }
 
@@ -150,7 +157,7 @@ async fn mock_response(
     let mut state = state.lock().unwrap();
     let missing = (599, json!({"errors": [format!("no response is registered for {line}")]}));
     let registered = state.responses.get(&line).or(state.otherwise.as_ref()).cloned();
-    let (status, answer) = registered.unwrap_or(missing);
+    let (status, answer) = state.first_responses.remove(&line).or(registered).unwrap_or(missing);
     state.seen.push((line, head.headers, body));
     let text = if answer.is_null() { String::new() } else { answer.to_string() };
     let response = Response::builder().status(status).header("content-type", "application/json");

@@ -155,6 +155,9 @@ impl Person {
         let review = self.submit("secret-review", &form)?.text();
         let (_, rest) = review.split_once(r#"name="reviewed" value=""#).ok_or("there is nothing to save")?;
         form.push(("reviewed", rest.split('"').next().unwrap()));
+        if let Some((_, rest)) = review.split_once(r#"name="accept" value=""#) {
+            form.push(("accept", rest.split('"').next().unwrap()));
+        }
         self.submit("secret-save", &form).map(drop)
     }
 
