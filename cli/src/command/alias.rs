@@ -120,7 +120,7 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
     };
 
     let response = arguments.force.send(|force| {
-        let request = AliasMove { force: force.then_some(true), ..AliasMove::new(alias, arguments.version, expected) };
+        let request = AliasMove { force: force.clone(), ..AliasMove::new(alias, arguments.version, expected) };
         client.send_encoded(&MOVE_KV_ALIAS.at(secret.parts(), &request).request)
     });
     let response = response.map_err(|error| explain_race(error, &name, alias, expected))?;

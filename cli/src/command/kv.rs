@@ -149,7 +149,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Import(arguments) => import::import(session, &arguments),
         Command::Classify(arguments) => classify::classify(session, &arguments),
         Command::Metadata(command) => metadata::run(session, command),
-        Command::EnableVersioning { mount, force } => enable_versioning(session, trim(&mount), force),
+        Command::EnableVersioning { mount, force } => enable_versioning(session, trim(&mount), &force),
     }
 }
 
@@ -177,7 +177,7 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     responses::print_list(session, &client, &location.listing(), false)
 }
 
-fn enable_versioning(session: &mut Session, mount: &str, force: Force) -> Result<(), CliError> {
+fn enable_versioning(session: &mut Session, mount: &str, force: &Force) -> Result<(), CliError> {
     let body = json!({"options": {"version": "2"}});
     let path = format!("sys/mounts/{mount}/tune");
     let client = session.client()?.plain();

@@ -21,9 +21,9 @@ use crate::shared::confirm::Force;
 use crate::shared::kv::is_name;
 
 /// The flags of a command that changes variables.
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 struct Writing {
-    /// Say what would change, and change nothing
+    /// Say what would change and what would be refused, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -43,9 +43,9 @@ struct Conflicts {
 
 impl Writing {
     /// Makes every edit of the command a dry run, if that was asked for. Returns the flag `-force`.
-    fn begin(self, session: &mut Session) -> Force {
+    fn begin(&self, session: &mut Session) -> Force {
         session.global.is_preview = self.dry_run;
-        self.force
+        self.force.clone().in_preview(self.dry_run)
     }
 }
 

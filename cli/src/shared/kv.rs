@@ -6,6 +6,8 @@ pub(crate) mod folder;
 pub(crate) mod get;
 pub(crate) mod given;
 pub(crate) mod operation;
+pub(crate) mod outcome;
+pub(crate) mod previous;
 pub(crate) mod update;
 pub(crate) mod variable;
 

@@ -6,6 +6,7 @@
 mod lookup;
 
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_api::outcome::{Finding, HarmKind};
 use serde_json::Value;
 
 use self::lookup::Lookup;
@@ -16,9 +17,15 @@ use crate::terminal::program::Program;
 
 /// The mistakes of a command that deletes a secret. That it is gone already is none, but it may be a folder, or the
 /// secret that was meant may stay.
-pub(crate) fn of_deletion(session: &Session) -> Vec<String> {
-    let is_mistake = |cause: &&String| cause.contains(lookup::IS_FOLDER) || cause.contains("did you mean");
-    session.global.names.mistakes.iter().filter(is_mistake).cloned().collect()
+pub(crate) fn of_deletion(session: &Session) -> Vec<Finding> {
+    let mut findings = mistakes(session);
+    findings.retain(|finding| finding.text.contains(lookup::IS_FOLDER) || finding.text.contains("did you mean"));
+    findings
+}
+
+/// A finding for each name of the command that does not exist.
+pub(crate) fn mistakes(session: &Session) -> Vec<Finding> {
+    session.global.names.mistakes.iter().map(|cause| Finding::new(HarmKind::Mistake, cause.clone())).collect()
 }
 
 /// Runs a command. A name that does not exist becomes the first line of its error, or a warning if it succeeds.

@@ -18,7 +18,6 @@ use super::secret;
 use crate::error::CliError;
 use crate::session::names::Names;
 use crate::session::{Purpose, Session};
-use crate::shared::confirm::Force;
 
 /// The secret that holds the variables.
 #[derive(Args, Clone, Default)]
@@ -29,17 +28,9 @@ pub(crate) struct Target {
     /// This secret instead of the project's, as `mount/path`
     #[arg(long, value_name = "SECRET")]
     pub(crate) secret: Option<String>,
-    /// The flag of the command that changes it.
-    #[arg(skip)]
-    force: Force,
 }
 
 impl Target {
-    /// For a command that has the flag `-force`.
-    pub(crate) fn with(&self, force: Force) -> Self {
-        Self { force, ..self.clone() }
-    }
-
     /// The place that a word names: an environment, or a secret as `mount/path`.
     pub(crate) fn at(&self, word: &str) -> Result<Self, CliError> {
         if word.contains('/') {
@@ -67,16 +58,14 @@ impl Target {
     }
 
     /// The secret that a name means, and the variable unless all are meant. Without a name, that is the project's secret.
+    /// A command that changes the project's whole secret needs [`Places::review`] instead.
     pub(crate) fn subject(
         &self,
         session: &mut Session,
         name: Option<&str>,
     ) -> Result<(SecretPath, Option<Variable>), CliError> {
         let Some(name) = name else {
-            let mut project = self.open(session)?;
-            let secret = project.own_secret(None)?;
-            project.review(session, self.force)?;
-            return Ok((secret, None));
+            return Ok((self.open(session)?.own_secret(None)?, None));
         };
 
         let variable =
@@ -95,18 +84,18 @@ impl Target {
 
         let mut project = self.open(session)?;
         let variable = project.place(session, name)?;
-        project.review(session, self.force)?;
-        Ok(variable)
+        Ok(Variable { findings: project.review(session), ..variable })
     }
 
     /// The project's variable with this name, which must exist.
     pub(crate) fn existing(&self, session: &mut Session, name: &str) -> Result<Variable, CliError> {
         let mut project = self.open(session)?;
         let variable = project.find(session, name)?;
-        project.review(session, self.force)?;
+        let findings = project.review(session);
 
         let hint = "`keyward get` lists the variables; a secret is named as `mount/path`";
-        variable.ok_or_else(|| CliError::Absent(project.absence(name), Some(hint.into())))
+        let variable = variable.ok_or_else(|| CliError::Absent(project.absence(name), Some(hint.into())))?;
+        Ok(Variable { findings, ..variable })
     }
 
     /// `None` if the path names a whole secret.
@@ -156,8 +145,8 @@ impl Target {
 
 impl Name {
     /// The stored variable of the project that it names.
-    pub(crate) fn existing_variable(&self, session: &mut Session, force: Force) -> Result<Variable, CliError> {
-        Target::default().with(force).existing(session, &self.path).map_err(|error| self.unless_mount(session, error))
+    pub(crate) fn existing_variable(&self, session: &mut Session) -> Result<Variable, CliError> {
+        Target::default().existing(session, &self.path).map_err(|error| self.unless_mount(session, error))
     }
 }
 

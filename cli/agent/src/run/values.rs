@@ -27,8 +27,8 @@ pub(super) struct Values {
     pub(super) keys: BTreeMap<String, String>,
     /// To be shown once, before the program starts.
     pub(super) warnings: Vec<String>,
-    /// The reserved names that `*` has left out, each with the secret and the key that it would have come from.
-    left_out: BTreeMap<String, (String, String)>,
+    /// The reserved names that `*` has left out, each with the advice that passes it.
+    left_out: BTreeMap<String, String>,
     /// The names that hold the `ttl` of a static role, which differs in every read.
     countdowns: BTreeSet<String>,
 }
@@ -40,7 +40,9 @@ impl Values {
         let countdown = until_rotation(data).and(data.get("ttl"));
         for (name, (key, value)) in select(mapping, data)? {
             if mapping.key.is_none() && is_reserved(&name) {
-                self.left_out.insert(name, (mapping.secret.clone(), key));
+                let mark = if mapping.follows_environment { ", with `{env}` as in the line of `*`" } else { "" };
+                let advice = format!("the line `{name}={}#{key}` passes it{mark}", mapping.secret);
+                self.left_out.insert(name, advice);
                 continue;
             }
 
@@ -59,10 +61,8 @@ impl Values {
     /// A warning for each name that `*` has left out, unless a line sets it.
     pub(super) fn omissions(&self) -> Vec<String> {
         let is_set = |name: &String| self.variables.contains_key(name) || self.files.contains_key(name);
-        let warning = |(name, (secret, key)): (&String, &(String, String))| {
-            printable(&format!(
-                "warning: `*` leaves out {name}, which decides what code runs; the line `{name}={secret}#{key}` passes it"
-            ))
+        let warning = |(name, advice): (&String, &String)| {
+            printable(&format!("warning: `*` leaves out {name}, which decides what code runs; {advice}"))
         };
         self.left_out.iter().filter(|(name, _)| !is_set(name)).map(warning).collect()
     }

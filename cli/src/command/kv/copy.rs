@@ -7,7 +7,7 @@ use keyward_api::Nullable;
 use keyward_api::bulk::{BulkResponse, OperationResult, SearchRequest, Stage, Status};
 use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest};
 use keyward_api::error::Code;
-use keyward_api::routes::bulk::RUN_BULK;
+use keyward_api::outcome::Accepted;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
@@ -15,15 +15,13 @@ use serde_json::{Value, json};
 use crate::command::Session;
 use crate::error::{CliError, explain};
 use crate::shared::confirm::Force;
-use crate::shared::kv::Name;
-use crate::shared::kv::operation::search;
+use crate::shared::kv::operation::{self, BATCH, search};
 use crate::shared::kv::variable::Variable;
+use crate::shared::kv::{Name, outcome};
 use crate::shared::secret;
 use crate::shared::variables::Target;
 use crate::terminal::text::trim;
 
-/// The number of secrets per request.
-const BATCH: usize = 100;
 /// The maximum number of secrets listed per failure reason.
 const NAMED_MAX: usize = 20;
 /// The codes of failures that may pass by themselves.
@@ -110,12 +108,8 @@ fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result
     let name = Name::of(&transfer.from);
     let is_of_project = name.is_of_project(session);
     let is_move = action.is_move;
-    let of_source = if is_move { transfer.force } else { Force::GIVEN };
-    let from = if is_of_project {
-        Some(name.existing_variable(session, of_source)?)
-    } else {
-        Variable::find(session, &client, &name)?
-    };
+    let from =
+        if is_of_project { Some(name.existing_variable(session)?) } else { Variable::find(session, &client, &name)? };
     let Some(from) = from else { return one(session, &client, transfer, action) };
     if action.all_versions {
         return Err(CliError::Usage("-all-versions takes a whole secret".into()));
@@ -123,11 +117,11 @@ fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result
 
     let client = client.plain();
     let to = if is_of_project && Name::of(&transfer.to).is_bare() {
-        Target::default().with(transfer.force).variable(session, &transfer.to)?
+        Target::default().variable(session, &transfer.to)?
     } else {
         from.destination(session, &client, &transfer.to, is_move)?
     };
-    from.copy_to(session, &client, &to, is_move, transfer.overwrite, transfer.force)
+    from.copy_to(session, &client, &to, is_move, transfer.overwrite, &transfer.force)
 }
 
 fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
@@ -159,12 +153,24 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
 
     session.output.warn(&result.warnings);
     let already = if result.unchanged { "; it was there already" } else { "" };
-    session.output.print_result(&json!(result), &format!("{} {from} to {to}{already}", action.did))
+    session.output.print_result(&json!(result), &format!("{} {from} to {to}{already}", action.did))?;
+    if let Some(keys) = &result.keys {
+        outcome::print_notes(session, to, keys);
+    }
+    Ok(())
 }
 
 /// Sends `operations`. With `continues`, a refusal is the result of its operation, and the others still run.
-fn post(client: &Client, operations: Vec<BulkOperation>, force: bool, continues: bool) -> Result<BulkResponse, Error> {
-    client.call(&RUN_BULK.with(&BulkRequest { force, continue_on_error: continues, ..BulkRequest::of(operations) }))
+fn post(
+    client: &Client,
+    operations: Vec<BulkOperation>,
+    force: &Accepted,
+    continues: bool,
+) -> Result<BulkResponse, Error> {
+    operation::post(
+        client,
+        BulkRequest { force: force.clone(), continue_on_error: continues, ..BulkRequest::of(operations) },
+    )
 }
 
 /// Describes why an operation failed.
@@ -218,45 +224,49 @@ struct Report {
 fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
     let from = secret::folder_at(client, &transfer.from)?;
     let to = secret::folder_at(client, &transfer.to)?;
-    // Later pages of the search would find the copies, and copy them again.
+    // A repeated command would find the copies, and copy them again.
     if to.starts_with(&from) {
         return Err(CliError::Usage(format!("{} is in {}: choose another destination", transfer.to, transfer.from)));
     }
 
     let mut report = Report::default();
+    // The path of each secret, and its part below the folder, as in a URI.
+    let mut secrets = Vec::new();
     let query = SearchRequest { prefix: Some(from.clone()), limit: Some(BATCH), ..SearchRequest::default() };
     for page in search(client, query) {
-        let mut names = Vec::new();
-        let mut pairs = Vec::new();
         for found in page?.secrets {
-            let name = found.path;
-            match found.uri.as_deref().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
-                Some((uri, rest)) => {
-                    pairs.push((uri.to_owned(), format!("{to}{rest}")));
-                    names.push(name);
-                }
-                None => {
-                    let title = "Its name has no URI".to_owned();
-                    let code = Some(Code::ILLEGAL_CHARACTER.to_string());
-                    report.failed.push((name, OperationResult { title, code, ..OperationResult::default() }));
-                }
+            if let Some(rest) = found.uri.as_deref().and_then(|uri| uri.strip_prefix(&from)) {
+                secrets.push((found.path, rest.to_owned()));
+            } else {
+                let title = "Its name has no URI".to_owned();
+                let code = Some(Code::ILLEGAL_CHARACTER.to_string());
+                report.failed.push((found.path, OperationResult { title, code, ..OperationResult::default() }));
             }
         }
+    }
+    let request = |rest: &str| action.of(transfer, &format!("{from}{rest}"), &format!("{to}{rest}"));
 
-        if !pairs.is_empty() {
-            let operations = || pairs.iter().map(|(from, to)| action.of(transfer, from, to));
-            session.output.progress("");
-            let response =
-                transfer.force.send(|force| post(client, operations().collect(), force, true)).inspect_err(|_| {
-                    if report.done > 0 {
-                        session.output.hint(&format!("{} secrets were {} before this error:", report.done, action.did));
-                    }
-                })?;
-            for ((name, operation), result) in names.into_iter().zip(operations()).zip(response.results) {
-                let result = report.ask_why(client, &name, operation, result)?;
-                session.output.warn(result.warnings.iter().map(|warning| format!("{name}: {warning}")));
-                report.add(name, result);
+    // The server judges one batch whole, but knows nothing of the next.
+    if secrets.len() > BATCH && !transfer.force.accepted().is_all() {
+        transfer.force.confirm(operation::findings(client, secrets.iter().map(|(_, rest)| request(rest)))?)?;
+    }
+
+    for batch in secrets.chunks(BATCH) {
+        let operations = || batch.iter().map(|(_, rest)| request(rest));
+        session.output.progress("");
+        let response =
+            transfer.force.send(|force| post(client, operations().collect(), force, true)).inspect_err(|_| {
+                if report.done > 0 {
+                    session.output.hint(&format!("{} secrets were {} before this error:", report.done, action.did));
+                }
+            })?;
+        for ((name, rest), result) in batch.iter().zip(response.results) {
+            let result = report.ask_why(client, name, request(rest), result)?;
+            session.output.warn(result.warnings.iter().map(|warning| format!("{name}: {warning}")));
+            if let Some(keys) = &result.keys {
+                outcome::print_notes(session, &format!("{}/{rest}", trim(&transfer.to)), keys);
             }
+            report.add(name.clone(), result);
         }
 
         let total = report.total();
@@ -281,7 +291,7 @@ impl Report {
             return Ok(result);
         }
 
-        match post(client, vec![operation], false, false) {
+        match post(client, vec![operation], &Accepted::NONE, false) {
             // The right has arrived meanwhile, so the operation has run.
             Ok(response) => Ok(response.only()?),
             Err(error) => {

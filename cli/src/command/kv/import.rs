@@ -1,9 +1,11 @@
 //! `kv import`.
 
 use clap::Args;
-use keyward_api::SecretData;
+use keyward_api::bulk_operations::BulkSet;
 use keyward_api::kv::WriteOptions;
-use keyward_model::text::{listed, printable};
+use keyward_api::outcome::Finding;
+use keyward_api::{Nullable, SecretData, SecretJson};
+use keyward_model::text::printable;
 use keyward_providers::yaml::Numbers;
 use keyward_sdk::Client;
 use keyward_sdk::kv::{self, Engine, SecretPath};
@@ -12,9 +14,9 @@ use serde_json::{Value, json};
 use super::Folder;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, Force, confirm};
+use crate::shared::confirm::{self, Force};
 use crate::shared::kv::folder::{self, Data, Omissions, Version, differing};
-use crate::shared::kv::update;
+use crate::shared::kv::{fallback, operation, outcome, previous};
 use crate::terminal::input;
 
 /// Arguments of `kv import`.
@@ -28,7 +30,7 @@ pub(crate) struct Import {
     folder: Folder,
     /// A file of `kv export`, or `-` for standard input
     file: String,
-    /// Only show the preview
+    /// Only show the preview, and what would be refused
     #[arg(long)]
     dry_run: bool,
     /// Replace secrets that have other values, without asking
@@ -46,6 +48,8 @@ struct Entry {
     secret: SecretPath,
     current: Version,
     data: Data,
+    /// Whether the server has judged the write. Otherwise the command line has.
+    is_judged: bool,
 }
 
 /// `kv import`.
@@ -59,7 +63,7 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
     for (name, data) in secrets {
         let secret = target.child(&name);
         if let Some(current) = omissions.catch(secret.name(), folder::read(&client, &secret, 0))? {
-            entries.push(Entry { secret, current, data });
+            entries.push(Entry { secret, current, data, is_judged: false });
         }
     }
 
@@ -67,45 +71,61 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
         preview(session, &entries)?;
     }
 
+    entries.retain(|entry| !entry.is_unchanged());
+    let force = arguments.force.clone().in_preview(arguments.dry_run);
+    force.confirm(judge(&client, &mut entries)?)?;
     if arguments.dry_run {
         session.output.print_status("nothing was stored: this is a preview")?;
         return omissions.check("preview");
     }
 
-    entries.retain(|entry| !entry.is_unchanged());
-    let harm: Vec<_> = entries.iter().flat_map(|entry| entry.harm(session, &client)).collect();
-    arguments.force.confirm_all(&harm)?;
     if entries.iter().any(|entry| entry.current.data.is_some()) {
         let text = "this replaces secrets that have other values, which -overwrite allows";
-        confirm(text, Flag::Yes(arguments.overwrite || arguments.yes))?;
+        confirm::agree(text, arguments.overwrite || arguments.yes)?;
     }
 
+    let client = confirm::guard(&session.output, &client, &force.accepted());
     let mut count = 0;
-    for Entry { secret, current, data } in entries {
+    for Entry { secret, current, data, is_judged } in entries {
         // Only the version of the preview is replaced.
         let options = Some(WriteOptions { cas: (secret.engine == Engine::V2).then_some(current.number) });
         let data = SecretData::new(input::redact_in_dry_run(data));
-        let result = kv::write(&client, secret.engine, &secret.value(), &data, options);
-        count += usize::from(omissions.catch(secret.name(), result)?.is_some());
+        let write = |client: &Client| kv::write(client, secret.engine, &secret.value(), &data, options);
+        let result = if is_judged { write(&client) } else { previous::replacing_all(&client, write) };
+        if omissions.catch(secret.name(), result)?.is_some() {
+            outcome::note_reserved(session, data.expose().keys());
+            count += 1;
+        }
     }
 
     session.output.print_status(&format!("imported {count} into {}/", target.name()))?;
     omissions.check("import")
 }
 
-impl Entry {
-    fn harm(&self, session: &Session, client: &Client) -> Vec<String> {
-        let Some(current) = &self.current.data else { return Vec::new() };
-        let mut harm = update::reserved(session, client, &self.secret, self.data.keys(), false);
-        let is_lost = |key: &String, old: &Value| self.data.get(key).is_none_or(|new| new == "" && old != "");
-        let lost: Vec<_> = current.iter().filter(|(key, old)| is_lost(key, old)).map(|(key, _)| key.clone()).collect();
-        if !lost.is_empty() {
-            let name = self.secret.name();
-            harm.push(format!("this would drop or empty {} in {name}: first add them to the file", listed(lost)));
-        }
-        harm
-    }
+/// The findings of all writes: the server's where it has a dry run for the secret, and otherwise the lost values.
+fn judge(client: &Client, entries: &mut [Entry]) -> Result<Vec<Finding>, CliError> {
+    let with_uri = |(index, entry): (usize, &Entry)| Some((index, operation::uri(client, &entry.secret)?));
+    let uris: Vec<_> = entries.iter().enumerate().filter_map(with_uri).collect();
+    let writes = uris.iter().map(|(index, uri)| BulkSet {
+        uri: uri.clone(),
+        value: SecretJson::of(&Value::Object(entries[*index].data.clone())),
+        expected_version: Nullable::Present(None),
+    });
+    let previews = operation::preview(client, writes)?;
 
+    let mut findings = Vec::new();
+    for ((index, _), preview) in uris.iter().zip(previews) {
+        entries[*index].is_judged = preview.is_some();
+        findings.extend(preview.unwrap_or_default());
+    }
+    let losses = |entry: &Entry| {
+        fallback::losses(&entry.secret, entry.current.data.as_ref()?, &entry.data, "first add them to the file")
+    };
+    findings.extend(entries.iter().filter(|entry| !entry.is_judged).filter_map(losses));
+    Ok(findings)
+}
+
+impl Entry {
     fn is_unchanged(&self) -> bool {
         self.current.data.as_ref() == Some(&self.data)
     }

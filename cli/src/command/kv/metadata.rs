@@ -85,7 +85,7 @@ pub(super) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Get(name) => get(session, &name),
         Command::Put(settings) => put(session, &settings),
         Command::Patch(change) => patch(session, &change),
-        Command::Delete { name, force } => delete(session, &name, force),
+        Command::Delete { name, force } => delete(session, &name, &force),
     }
 }
 
@@ -237,11 +237,11 @@ fn patch(session: &mut Session, change: &Change) -> Result<(), CliError> {
     session.output.print_outcome(&format!("changed the settings of {}", location.name()), &vault_words::written(&path))
 }
 
-fn delete(session: &mut Session, name: &Name, force: Force) -> Result<(), CliError> {
+fn delete(session: &mut Session, name: &Name, force: &Force) -> Result<(), CliError> {
     let client = session.client()?;
     variable::Variable::refuse(session, &client, name)?;
     let location = name.locate(&client)?.versioned()?;
-    force.confirm_all(&typos::of_deletion(session))?;
+    force.confirm(typos::of_deletion(session))?;
 
     let path = location.below("metadata");
     force.send_guarded(&session.output, &client, |client| client.delete(&path, &[]))?;

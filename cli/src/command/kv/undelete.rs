@@ -9,10 +9,9 @@ use keyward_sdk::kv::{self, SecretPath};
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
-use super::versions;
+use super::versions::{self, Action};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::Force;
 use crate::shared::kv::Name;
 use crate::shared::kv::folder::{self, Omissions};
 use crate::shared::kv::variable::Variable;
@@ -53,7 +52,7 @@ pub(super) fn undelete(session: &mut Session, arguments: &Undelete) -> Result<()
     }
 
     if !versions.is_empty() {
-        let secret = versions::post(session, &client, name, versions, "undelete", "undeleted", Force::GIVEN)?;
+        let secret = versions::post(session, &client, name, versions, Action::Undelete)?;
         return report_if_still_deleted(session, &secret, versions);
     }
 

@@ -3,6 +3,8 @@
 use clap::{Args, ValueEnum};
 use keyward_api::SecretData;
 use keyward_api::kv::{SecretVersion, WriteOptions};
+use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::variables::BulkEdit;
 use keyward_sdk::kv::{self, SecretPath};
 use keyward_sdk::{Client, Refusal};
 use serde_json::{Map, Value, json};
@@ -10,12 +12,9 @@ use serde_json::{Map, Value, json};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
-use crate::shared::kv::Name;
-use crate::shared::kv::folder::Version;
 use crate::shared::kv::get::{Get, print, print_variable};
-use crate::shared::kv::given::{failed_pipe, nothing_to_patch, options, patch_on_server, values};
-use crate::shared::kv::update;
-use crate::terminal::text::suggestion;
+use crate::shared::kv::given::{nothing_to_patch, options, patch_on_server, values};
+use crate::shared::kv::{Name, fallback, operation, outcome, previous, update};
 use crate::terminal::{input, vault_words};
 
 /// A new version.
@@ -26,7 +25,7 @@ use crate::terminal::{input, vault_words};
 pub(crate) struct Put {
     #[command(flatten)]
     name: Name,
-    /// Write only if this is the current version; 0 if there is none
+    /// Replace exactly this version, with all its keys; 0 if there is none
     #[arg(long, value_name = "VERSION")]
     cas: Option<u64>,
     /// `name=-` (standard input), `name=@file`, `name=value`, or all keys as .env, JSON or YAML: `@file`, `-`
@@ -72,18 +71,20 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
         location = location.versioned()?;
     }
 
-    let mut harm = update::reserved(session, &client.plain(), &location, given.members.keys(), false);
-    harm.extend(failed_pipe(session, &arguments.data, &given));
-    if !arguments.force.force {
-        harm.extend(dropped_in_vault(session, &client.plain(), &location, &given.members));
+    let is_stated = arguments.cas.is_some_and(|version| version > 0);
+    if !is_stated {
+        arguments
+            .force
+            .confirm(dropped_in_vault(session, &client.plain(), &location, &given.members).into_iter().collect())?;
     }
-    arguments.force.confirm_all(&harm)?;
 
+    let client = if is_stated { previous::with_stated_version(&client) } else { client };
     let data = SecretData::new(given.members);
     let write = |client: &Client| {
         kv::write(client, location.engine, &location.value(), &data, Some(WriteOptions { cas: arguments.cas }))
     };
     let response = arguments.force.send_guarded(&session.output, &client, write)?;
+    outcome::note_reserved(session, data.expose().keys());
     written(session, &location, &response.body)
 }
 
@@ -93,15 +94,13 @@ fn dropped_in_vault(
     client: &Client,
     secret: &SecretPath,
     kept: &Map<String, Value>,
-) -> Option<String> {
+) -> Option<Finding> {
     if session.output.has_vault_words() || session.global.is_dry_run() || client.is_keyward().unwrap_or(true) {
         return None;
     }
     let present = update::names(client, secret).ok()?.data?;
-    let dropped: Vec<_> = present.keys().filter(|key| !kept.contains_key(*key)).map(|key| format!("`{key}`")).collect();
-    let name = secret.name();
-    let advice = format!("`keyward set -secret={name} …` keeps the other keys");
-    (!dropped.is_empty()).then(|| format!("this would drop {} from {name}; {advice}", dropped.join(", ")))
+    let remedy = format!("`keyward set -secret={} …` keeps the other keys", secret.name());
+    fallback::losses(secret, &present, kept, &remedy)
 }
 
 /// `kv get`.
@@ -109,7 +108,7 @@ pub(super) fn get(session: &mut Session, arguments: Get) -> Result<(), CliError>
     if !arguments.name.is_of_project(session) {
         return print(session, &arguments);
     }
-    let variable = arguments.name.existing_variable(session, Force::GIVEN)?;
+    let variable = arguments.name.existing_variable(session)?;
     print_variable(session, &variable, arguments)
 }
 
@@ -119,21 +118,21 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
     let client = session.client()?;
     let location = arguments.name.locate_to_write(&client)?.versioned()?;
 
-    let mut harm = update::reserved(session, &client.plain(), &location, given.members.keys(), false);
-    harm.extend(failed_pipe(session, &arguments.data, &given));
-    // `jq` gives null for a field that is missing.
+    // `jq` gives null for a field that is missing, and the server cannot tell that from -remove-data.
     let nulls = given.members.iter().filter(|(_, value)| value.is_null() && !session.output.has_vault_words());
-    harm.extend(nulls.map(|(key, _)| format!("null would remove `{key}`: if you mean that, give -remove-data={key}")));
-    harm.extend(missing_keys(session, &client.plain(), &location, &arguments.remove_data));
-    arguments.force.confirm_all(&harm)?;
+    let own = nulls.map(|(key, _)| {
+        let finding = Finding::new(HarmKind::Drops, format!("null would remove `{key}`")).variable(key.clone());
+        finding.remedy(format!("if you mean that, give -remove-data={key}"))
+    });
+    let own: Vec<_> = own.collect();
 
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));
-    // A merged value lacks the removed keys, which the server would take for dropped ones.
-    let merging = if arguments.remove_data.is_empty() { arguments.force } else { Force::GIVEN };
+    arguments.force.confirm_with(own, || findings_of_patch(&client.plain(), &location, &changes))?;
+
     let merge = || {
         let write = |client: &Client| read_then_write(client, &location, changes.clone(), arguments.cas);
-        merging.send_guarded(&session.output, &client, write)
+        arguments.force.send_guarded(&session.output, &client, write)
     };
     let send = |client: &Client| patch_on_server(client, &location, &changes, arguments.cas);
 
@@ -151,17 +150,18 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
             other => other?,
         },
     };
+    outcome::note_reserved(session, changes.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| key));
     written(session, &location, &body)
 }
 
-/// The keys to remove that the secret is known to lack, and that may be misspelt.
-fn missing_keys(session: &Session, client: &Client, secret: &SecretPath, keys: &[String]) -> Vec<String> {
-    if keys.is_empty() || session.output.has_vault_words() {
-        return Vec::new();
-    }
-    let Ok(Some(Version { data: Some(known), .. })) = update::subkeys(client, secret) else { return Vec::new() };
-    let missing = keys.iter().filter(|key| !known.contains_key(*key));
-    missing.map(|key| format!("{} has no key `{key}`{}", secret.name(), suggestion("", key, known.keys()))).collect()
+/// The server's findings, from the dry run of an edit with the same effect.
+fn findings_of_patch(
+    client: &Client,
+    secret: &SecretPath,
+    patch: &Map<String, Value>,
+) -> Result<Vec<Finding>, CliError> {
+    let changes = patch.iter().map(|(key, value)| (key.clone(), (!value.is_null()).then(|| value.clone()))).collect();
+    operation::findings(client, [BulkEdit { uri: operation::name(client, secret)?, ..update::to_edit(&changes) }])
 }
 
 fn read_then_write(
@@ -176,6 +176,7 @@ fn read_then_write(
         return Err(nothing_to_patch(location));
     };
 
+    let removes = changes.values().any(Value::is_null);
     let mut data = input::redact_in_dry_run(data.expose().clone());
     for (name, value) in changes {
         if value.is_null() {
@@ -187,7 +188,10 @@ fn read_then_write(
 
     // Check-and-set ensures that only the version just read is replaced.
     let body = json!({"data": data, "options": options(Some(cas.unwrap_or(version)))});
-    Ok(client.put(&location.value(), &body)?.body)
+    let write = |client: &Client| client.put(&location.value(), &body);
+    // The merged value lacks the removed keys, which the server would take for dropped ones.
+    let response = if removes { previous::replacing_all(client, write) } else { write(client) };
+    Ok(response?.body)
 }
 
 /// Prints the result of a write.

@@ -1,9 +1,9 @@
 //! `kv delete`, `destroy` and `rollback`.
 
 use clap::Args;
-use keyward_api::bulk_operations::{BulkRequest, BulkRollback};
+use keyward_api::bulk_operations::{BulkDelete, BulkDestroy, BulkOperation, BulkRequest, BulkRollback};
 use keyward_api::kv::SecretVersion;
-use keyward_api::routes::bulk::RUN_BULK;
+use keyward_api::outcome::{Accepted, Finding};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Reference};
@@ -14,7 +14,7 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
 use crate::shared::kv::variable::Variable;
-use crate::shared::kv::{Name, folder};
+use crate::shared::kv::{Name, folder, operation, previous};
 use crate::shared::variables::Target;
 use crate::shared::{secret, typos};
 use crate::terminal::{input, vault_words};
@@ -64,31 +64,39 @@ pub(crate) struct Rollback {
     force: Force,
 }
 
+/// What a request does to a list of versions.
+#[derive(Clone, Copy)]
+pub(super) enum Action<'a> {
+    Delete(&'a Force),
+    Destroy(&'a Force),
+    Undelete,
+}
+
 /// `kv delete`.
 pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     if !arguments.recursive && arguments.versions.is_empty() && arguments.name.is_of_project(session) {
-        let variable = arguments.name.existing_variable(session, arguments.force)?;
+        let variable = arguments.name.existing_variable(session)?;
         let client = session.client()?.plain();
-        return variable.delete(session, &client, arguments.force);
+        return variable.delete(session, &client, &arguments.force);
     }
 
     let client = session.client()?;
     if arguments.recursive {
         let folder = keyward_sdk::kv::locate(&client, arguments.name.mount.as_deref(), &arguments.name.path)?;
-        return folder::delete(session, &client.plain(), &folder.in_kv_mount()?, arguments.yes, arguments.force);
+        return folder::delete(session, &client.plain(), &folder.in_kv_mount()?, arguments.yes, &arguments.force);
     }
     if !arguments.versions.is_empty() {
         // Only for its error, which advises the right to write.
         arguments.name.locate_to_write(&client)?;
-        return post(session, &client, &arguments.name, &arguments.versions, "delete", "deleted", arguments.force)
+        return post(session, &client, &arguments.name, &arguments.versions, Action::Delete(&arguments.force))
             .map(drop);
     }
     if let Some(variable) = Variable::find(session, &client, &arguments.name)? {
-        return variable.delete(session, &client.plain(), arguments.force);
+        return variable.delete(session, &client.plain(), &arguments.force);
     }
 
     let location = arguments.name.locate_to_write(&client)?.writable()?;
-    arguments.force.confirm_all(&typos::of_deletion(session))?;
+    arguments.force.confirm(typos::of_deletion(session))?;
     let delete = |client: &Client| client.delete(&location.value(), &[]);
     arguments.force.send_guarded(&session.output, &client, delete)?;
     let undo = if location.keeps_deleted {
@@ -105,30 +113,46 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 /// `kv destroy`.
 pub(super) fn destroy(session: &mut Session, arguments: &VersionList) -> Result<(), CliError> {
     let client = session.client()?;
-    post(session, &client, &arguments.name, &arguments.versions, "destroy", "permanently destroyed", arguments.force)
-        .map(drop)
+    post(session, &client, &arguments.name, &arguments.versions, Action::Destroy(&arguments.force)).map(drop)
 }
 
-/// Sends the versions to the route `prefix`, reports that, and returns the secret.
+/// Sends the versions to the route of the action, reports that, and returns the secret.
 pub(super) fn post(
     session: &mut Session,
     client: &Client,
     name: &Name,
     versions: &[u64],
-    prefix: &str,
-    done: &str,
-    force: Force,
+    action: Action<'_>,
 ) -> Result<SecretPath, CliError> {
     let client = client.plain();
     Variable::refuse(session, &client, name)?;
 
     let location = name.locate(&client)?.versioned()?;
-    // The version that was meant, perhaps with a leaked value, would stay.
-    force.confirm_all(&session.global.names.mistakes)?;
+    let (prefix, done) = match action {
+        Action::Delete(_) => ("delete", "deleted"),
+        Action::Destroy(_) => ("destroy", "permanently destroyed"),
+        Action::Undelete => ("undelete", "undeleted"),
+    };
 
     let numbers: Vec<_> = versions.iter().map(u64::to_string).collect();
     let body = json!({"versions": numbers});
-    let reply = force.send_guarded(&session.output, &client, |client| client.put(&location.below(prefix), &body))?;
+    let send = |client: &Client| client.put(&location.below(prefix), &body);
+    let reply = match action {
+        Action::Delete(force) | Action::Destroy(force) => {
+            let request = |uri: String| -> BulkOperation {
+                if matches!(action, Action::Destroy(_)) {
+                    BulkDestroy { uri, versions: versions.to_vec() }.into()
+                } else {
+                    BulkDelete { uri, versions: Some(versions.to_vec()) }.into()
+                }
+            };
+            let preview = || operation::findings(&client, operation::uri(&client, &location).map(request));
+            // The version that was meant, perhaps with a leaked value, would stay.
+            force.confirm_with(typos::mistakes(session), preview)?;
+            force.send_guarded(&session.output, &client, send)?
+        }
+        Action::Undelete => send(&client)?,
+    };
     session.output.warnings(&reply.body);
     if session.global.names.is_absent {
         return Ok(location);
@@ -148,7 +172,7 @@ pub(super) fn post(
 /// `kv rollback`.
 pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<(), CliError> {
     if arguments.key.is_none() && arguments.name.is_of_project(session) {
-        let variable = Target::default().with(arguments.force).variable(session, &arguments.name.path)?;
+        let variable = Target::default().variable(session, &arguments.name.path)?;
         let client = session.client()?.plain();
         let done = rollback_variable(session, &client, &variable, arguments);
         return done.map_err(|error| arguments.name.unless_mount(session, error));
@@ -167,7 +191,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     };
     let location = arguments.name.locate_to_write(&client)?.versioned()?;
     if let Some(key) = &arguments.key {
-        return rollback_key(session, &read, &location, key, version);
+        return rollback_key(session, &read, (&location, key), version, Vec::new(), &arguments.force);
     }
 
     let current: SecretVersion = read.get_data(&location.value(), &[])?.unwrap_or_default();
@@ -208,7 +232,8 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     // Check-and-set refuses the rollback if somebody has written since the read above.
     let body = json!({"data": input::redact_in_dry_run(data.expose().clone()), "options": {"cas": cas}});
     // The version is named, so a key that it lacks is no mistake.
-    let reply = Force::GIVEN.guard(&session.output, &client).put(&location.value(), &body)?;
+    let write = |client: &Client| previous::replacing_all(client, |client| client.put(&location.value(), &body));
+    let reply = arguments.force.send_guarded(&session.output, &client, write)?;
     written(session, &location, &reply.body)
 }
 
@@ -218,28 +243,33 @@ fn rollback_variable(
     variable: &Variable,
     arguments: &Rollback,
 ) -> Result<(), CliError> {
-    let Some(version) = arguments.version else { return variable.undo(session, client, arguments.force) };
+    let Some(version) = arguments.version else { return variable.undo(session, client, &arguments.force) };
     variable.require_current()?;
-    rollback_key(session, client, &variable.secret.clone().versioned()?, &variable.key, version)
+    let secret = variable.secret.clone().versioned()?;
+    rollback_key(session, client, (&secret, &variable.key), version, variable.findings.clone(), &arguments.force)
 }
 
 fn rollback_key(
     session: &mut Session,
     client: &Client,
-    location: &SecretPath,
-    key: &str,
+    (location, key): (&SecretPath, &str),
     version: u64,
+    own: Vec<Finding>,
+    force: &Force,
 ) -> Result<(), CliError> {
     let name = format!("{}#{key}", location.name());
     let uri = Reference { name: location.name(), key: Some(key.to_owned()), ..Reference::default() }.uri();
-    let operation = BulkRollback { uri: secret::pointer(client, &uri)?.to_string(), version };
-    // The version is named, so an empty value in it is no mistake.
-    let request = BulkRequest { continue_on_error: true, force: true, ..BulkRequest::of([operation]) };
-    let result = client.call(&RUN_BULK.with(&request))?.only()?;
+    let change = BulkRollback { uri: secret::pointer(client, &uri)?.to_string(), version };
+    let send = |accepted: &Accepted| {
+        let request = BulkRequest::of([change.clone()]);
+        operation::post(client, BulkRequest { continue_on_error: true, force: accepted.clone(), ..request })
+    };
+    let result = force.send_with(own, || operation::findings(client, [change.clone()]), send)?.only()?;
     if !result.is_done() {
         return Err(CliError::Absent(printable(&format!("{name} was not rolled back")), result.cause().map(printable)));
     }
-    session.output.print_status(&printable(&format!("{name} has its value of version {version} again")))
+    let end = if result.unchanged { "already; nothing changed" } else { "again" };
+    session.output.print_status(&printable(&format!("{name} has its value of version {version} {end}")))
 }
 
 fn listed(numbers: &[String]) -> String {

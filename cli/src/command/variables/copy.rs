@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
 /// Writes one version of each secret of the destination, and creates those that are missing or deleted.
 ///
 /// # Errors
-/// A name is unknown, a value differs, or a write is refused.
+/// A name is unknown, or the change is refused.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let Arguments { target, from, words, conflicts, writing } = arguments;
     let force = writing.begin(session);
@@ -47,13 +47,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     for pair in &sides.pairs {
         sides.second.note_write(session, &pair.second, true);
     }
-    sides.second.review(session, force)?;
+    let own = sides.second.review(session);
     if !names.is_empty() {
         narrow(session, &mut sides, names)?;
     }
 
     let client = &sides.second.client;
-    let existing = Some(conflicts.choice().unwrap_or(Existing::Refuse));
+    let existing = Some(conflicts.choice().unwrap_or(Existing::Confirm));
     let mut edits = Vec::new();
     for pair in &sides.pairs {
         let uri = operation::name(client, &pair.first)?;
@@ -67,7 +67,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         };
         edits.push((pair.second.clone(), BulkEdit { existing, recreate: true, ..edit }));
     }
-    update::edit_each(session, client, &edits, force)
+    update::edit_each(session, client, &edits, own, &force)
 }
 
 /// Leaves only the keys that the source has under these names.

@@ -13,11 +13,14 @@ use crate::terminal::text::escaped;
 
 /// Arguments of `destroy`.
 #[derive(Args)]
-#[command(after_help = "Examples:\n  keyward destroy -dry-run STRIPE_KEY\n  keyward destroy -version=2 STRIPE_KEY")]
+#[command(
+    after_help = "Examples:\n  keyward destroy -dry-run -version=2 STRIPE_KEY\n  keyward destroy -version=2 STRIPE_KEY"
+)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     target: Target,
-    /// The value that it had in this version, which `history` shows [default: its present value]
+    /// The value that it had in this version, which `history` shows [default: its present value, which needs
+    /// -force=erases]
     #[arg(long, value_name = "VERSION")]
     version: Option<u64>,
     /// Its name in the project, or `mount/path#KEY`
@@ -33,7 +36,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let force = arguments.writing.begin(session);
     let dry_run = arguments.writing.dry_run;
-    let variable = arguments.target.with(force).variable(session, &arguments.name)?;
+    let variable = arguments.target.variable(session, &arguments.name)?;
     variable.require_current()?;
     let secret = variable.secret.clone().versioned()?;
 
@@ -46,12 +49,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         Vec::new()
     };
     let erase = BulkErase { uri, key: variable.key.clone(), version: arguments.version, dry_run };
-    let result = force.send(|force| operation::send(&client, erase.clone(), force))?;
+    let result = operation::judged(session, variable.findings.clone(), &force, |dry_run, accepted| {
+        operation::send_accepting(&client, BulkErase { dry_run, ..erase.clone() }, accepted)
+    })?;
     update::require_done(session, &variable.name(), &result)?;
+    let findings = operation::findings_in(&result);
     let erasure = result.erasure.ok_or_else(|| CliError::missing_field("erasure"))?;
 
     if !session.output.is_for_person() {
-        let report = json!({ "secret": secret.name(), "erasure": erasure, "elsewhere": elsewhere, "dry_run": dry_run });
+        let report = json!({
+            "secret": secret.name(),
+            "erasure": erasure,
+            "elsewhere": elsewhere,
+            "findings": findings,
+            "dry_run": dry_run,
+        });
         return session.output.document(&report);
     }
     let Erasure { versions, removed, aliases, lost, copies } = erasure;

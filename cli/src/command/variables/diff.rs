@@ -105,7 +105,8 @@ fn with_file(session: &mut Session, file: &str, target: &Target) -> Result<Repor
     let stored = project.stored()?;
 
     let only_in_second = stored.keys().filter(|name| !given.contains(*name)).cloned().collect();
-    let missing = given.iter().filter(|name| !stored.contains_key(*name) && !project.sets_otherwise(name));
+    let is_mapped = |name: &str| stored.contains_key(name) && !project.leaves_out(name);
+    let missing = given.iter().filter(|name| !is_mapped(name) && !project.sets_otherwise(name));
     Ok(Report { only_in_first: missing.cloned().collect(), only_in_second, ..Report::default() })
 }
 
@@ -126,7 +127,7 @@ fn between(session: &mut Session, first: &Target, second: &Target, only_names: b
     for pair in &sides.pairs {
         let diff =
             BulkDiff { uri: operation::name(client, &pair.first)?, other: operation::name(client, &pair.second)? };
-        let result = operation::send(client, diff, false).map_err(advise_names)?;
+        let result = operation::send(client, diff).map_err(advise_names)?;
         update::require_done(session, "cannot compare", &result)?;
         let found = result.differences.ok_or_else(|| CliError::missing_field("differences"))?;
 

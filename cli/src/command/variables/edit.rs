@@ -1,6 +1,7 @@
 //! `edit`: opens a secret as a `.env` file, and stores only the variables that were changed there.
 
 use clap::Args;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_model::text::printable;
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -8,9 +9,10 @@ use zeroize::Zeroizing;
 use super::editor;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::{Flag, Force, confirm};
+use crate::shared::confirm::{Force, agree};
 use crate::shared::kv::folder::Data;
-use crate::shared::kv::update::{self, Changes};
+use crate::shared::kv::outcome;
+use crate::shared::kv::update::{self, Changes, Decision};
 use crate::shared::variables::Target;
 use crate::terminal::input;
 
@@ -45,9 +47,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let current = update::values(&project.client, &secret)?;
     project.note_version(&secret, &current);
     project.note_write(session, &secret, false);
-    project.review(session, arguments.force)?;
+    arguments.force.confirm(project.review(session))?;
 
-    let is_mapping = !project.is_named;
     let client = project.client;
     let name = printable(&secret.name());
     let original = update::live(&secret, current)?;
@@ -80,14 +81,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             return Err(CliError::Usage("cancelled; nothing was stored".into()));
         }
         let effect = update::effect(&original, &changes);
-        confirm(&format!("{name}: {}", update::summary(&effect)), Flag::Yes(arguments.yes))?;
+        agree(&format!("{name}: {}", outcome::summary(&effect)), arguments.yes)?;
 
-        let harm = update::reserved(session, &client, &secret, effect.added.iter(), is_mapping);
-        let decide = |current: &Data| without_conflicts(&original, current, &changes, arguments.force);
-        let stored = arguments.force.confirm_all(&harm);
-        // The editor has shown every value, so only a removal is a reason to have the server check.
-        let force = if effect.removed.is_empty() { Force::GIVEN } else { arguments.force };
-        match stored.and_then(|()| update::apply(session, &client, &secret, update::values, force, &decide)) {
+        let decide = |current: &Data| Ok(remaining(&original, current, &changes));
+        match update::apply(session, &client, &secret, update::values, &arguments.force, &decide) {
             // A person must not lose the text.
             Err(error) if input::is_interactive() && !is_untouched => {
                 let text = error.explain();
@@ -144,13 +141,15 @@ fn changes(session: &mut Session, original: &Data, text: &str) -> Result<Changes
     Ok(changes)
 }
 
-/// The changes that are still to be made. It refuses to replace what somebody else has changed since the editor opened.
-fn without_conflicts(original: &Data, current: &Data, changes: &Changes, force: Force) -> Result<Changes, CliError> {
+/// The changes that are still to be made. Replacing what somebody else has changed since the editor opened is harm.
+fn remaining(original: &Data, current: &Data, changes: &Changes) -> Decision {
     let mut kept = changes.clone();
     kept.retain(|key, value| current.get(key) != value.as_ref());
 
-    let conflicts = kept.keys().filter(|key| current.get(*key) != original.get(*key));
-    let harm = conflicts.map(|key| format!("somebody else has changed {key} meanwhile, and this would replace that"));
-    force.confirm_all(&harm.collect::<Vec<_>>())?;
-    Ok(kept)
+    let finding = |key: &String| {
+        let text = format!("somebody else has changed {key} meanwhile, and this would replace that");
+        Finding::new(HarmKind::Drops, text).variable(key.clone())
+    };
+    let findings = kept.keys().filter(|key| current.get(*key) != original.get(*key)).map(finding).collect();
+    (kept, findings)
 }

@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use keyward_agent::run::{ENVIRONMENT_MARK, Project};
 use keyward_api::applications::{folders, split, stage};
 use keyward_api::bulk::{SearchRequest, Status};
-use keyward_api::bulk_operations::{BulkDelete, BulkUndelete};
+use keyward_api::bulk_operations::{BulkDelete, BulkOperation, BulkUndelete};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::{BulkDiff, BulkNames};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Client;
@@ -16,15 +17,12 @@ use serde_json::json;
 use super::Writing;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::operation::{self, NOT_FOUND};
+use crate::shared::kv::operation::{self, BATCH, NOT_FOUND};
 use crate::shared::kv::update;
 use crate::shared::variables::Target;
 use crate::shared::variables::places::candidates;
 use crate::shared::{project, secret};
 use crate::terminal::text::escaped;
-
-/// The secrets that one request asks about.
-const BATCH: usize = 100;
 
 /// Arguments of `environments`.
 #[derive(Args)]
@@ -93,7 +91,7 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
 
     let mut project = target.open(session)?;
     let secret = project.own_secret(None)?.versioned()?;
-    project.review(session, force)?;
+    let mut own = project.review(session);
     let client = &project.client;
     let name = printable(&secret.name());
 
@@ -103,18 +101,28 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
         return session.output.print_status(&format!("{name} is {}", if deletes { "deleted" } else { "not deleted" }));
     }
     if deletes && !secret.keeps_deleted {
-        force.confirm(&format!("the store of {name} cannot restore it"))?;
-    }
-    if writing.dry_run {
-        return session.output.print_status(&format!("would {} {name}", if deletes { "delete" } else { "restore" }));
+        own.push(
+            Finding::new(HarmKind::Erases, format!("the store of {name} cannot restore it")).secret(secret.name()),
+        );
     }
 
     let version = current.version.get().copied().ok_or_else(|| CliError::missing_field("version"))?;
     let uri = secret::pointer(client, &operation::name(client, &secret)?)?.to_string();
-    let result = force.send(|force| match deletes {
-        true => operation::send(client, BulkDelete { uri: uri.clone(), versions: None }, force),
-        false => operation::send(client, BulkUndelete { uri: uri.clone(), versions: vec![version] }, force),
-    })?;
+    let request = || -> BulkOperation {
+        if deletes {
+            BulkDelete { uri: uri.clone(), versions: None }.into()
+        } else {
+            BulkUndelete { uri: uri.clone(), versions: vec![version] }.into()
+        }
+    };
+    let preview = || operation::findings(client, [request()]);
+    if writing.dry_run {
+        own.extend(preview()?);
+        force.confirm(own)?;
+        return session.output.print_status(&format!("would {} {name}", if deletes { "delete" } else { "restore" }));
+    }
+
+    let result = force.send_with(own, preview, |accepted| operation::send_accepting(client, request(), accepted))?;
     update::require_done(session, &name, &result)?;
 
     if deletes {

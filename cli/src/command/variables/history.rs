@@ -39,7 +39,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
     let key = variable.as_ref().map(|variable| variable.key.clone());
     let client = session.client()?.plain();
-    let result = operation::send(&client, BulkHistory { uri: operation::name(&client, &secret)?, key }, false)?;
+    let result = operation::send(&client, BulkHistory { uri: operation::name(&client, &secret)?, key })?;
     update::require_done(session, &name, &result)?;
     let changes = result.history.unwrap_or_default();
 

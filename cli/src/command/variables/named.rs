@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use keyward_api::variables::BulkEdit;
+use keyward_api::variables::{BulkEdit, VariableEdit};
+use keyward_model::text::{listed, printable};
+use serde_json::json;
 
 use super::{Writing, require_names};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::update::{self, Changes};
+use crate::shared::kv::update;
+use crate::shared::kv::variable::Variable;
 use crate::shared::variables::Target;
 
 /// Arguments of `undo`.
@@ -53,38 +56,43 @@ pub(crate) struct Unset {
 /// Writes one version of each secret that holds one of the variables.
 ///
 /// # Errors
-/// A name is invalid or unknown, or a write is refused.
+/// A name is invalid, the environment does not exist, or the change is refused.
 pub(crate) fn unset(session: &mut Session, arguments: &Unset) -> Result<(), CliError> {
     let force = arguments.writing.begin(session);
     require_names(arguments.names.iter())?;
     let mut project = arguments.target.open(session)?;
 
     let mut writes = BTreeMap::new();
+    let mut absent = Vec::new();
     for name in &arguments.names {
         let Some(variable) = project.find(session, name)? else {
-            // It may just have been removed, so suggesting a similar name could cost another variable.
-            project.harm.push(missing(name));
+            absent.push(name.clone());
             continue;
         };
-        let (_, changes) = writes.entry(variable.secret.name()).or_insert((variable.secret, Changes::new()));
-        changes.insert(variable.key, None);
+        let (_, edit) = writes.entry(variable.secret.name()).or_insert((variable.secret, BulkEdit::default()));
+        edit.variables.insert(variable.key, VariableEdit::remove());
     }
-    if project.has_guessed() && !session.global.is_dry_run() {
-        for (secret, changes) in writes.values() {
-            let absent = update::absent(&project.client, secret, changes)?;
-            project.harm.extend(absent.iter().map(String::as_str).map(missing));
-        }
-    }
-    project.review(session, force)?;
+    let own = project.review(session);
 
-    for (secret, changes) in writes.values() {
-        update::store(session, &project.client, secret, changes, force)?;
+    // The variable would stay in the environment that was meant.
+    if writes.is_empty()
+        && let Some(secret) = project.missing_secret()
+    {
+        let hint = "`keyward environments` lists those that exist";
+        return Err(CliError::Absent(printable(&format!("there is no secret {secret}")), Some(hint.into())));
     }
-    Ok(())
-}
+    // It may just have been removed, so suggesting a similar name could cost another variable.
+    if !absent.is_empty() {
+        let names = listed(absent.iter().cloned());
+        session.output.hint(&format!("warning: there is no stored variable {names}: `keyward get` lists them"));
+    }
+    if writes.is_empty() {
+        force.confirm(own)?;
+        return session.output.print_result(&json!({ "keys": { "absent": absent } }), "nothing changed");
+    }
 
-fn missing(name: &str) -> String {
-    format!("there is no stored variable `{name}`: `keyward get` lists them")
+    let edits: Vec<_> = writes.into_values().collect();
+    update::edit_each(session, &project.client, &edits, own, &force)
 }
 
 /// Gives a variable another name, in one version.
@@ -99,8 +107,8 @@ pub(crate) fn rename(session: &mut Session, arguments: &Rename) -> Result<(), Cl
     let mut project = target.open(session)?;
     let from = project.find(session, old)?.ok_or_else(|| CliError::Absent(project.absence(old), None))?;
     let to = project.place(session, new)?;
-    project.review(session, force)?;
-    from.copy_to(session, &project.client, &to, true, *overwrite, force)
+    let to = Variable { findings: project.review(session), ..to };
+    from.copy_to(session, &project.client, &to, true, *overwrite, &force)
 }
 
 /// Takes back the last change of a variable, or of the whole secret.
@@ -109,16 +117,19 @@ pub(crate) fn rename(session: &mut Session, arguments: &Rename) -> Result<(), Cl
 /// There is none, or the write is refused.
 pub(crate) fn undo(session: &mut Session, arguments: &Undo) -> Result<(), CliError> {
     let force = arguments.writing.begin(session);
-    let (secret, variable) = arguments.target.with(force).subject(session, arguments.name.as_deref())?;
-    let client = session.client()?.plain();
+    let (secret, own) = if let Some(name) = &arguments.name {
+        let (secret, variable) = arguments.target.subject(session, Some(name.as_str()))?;
+        if let Some(variable) = variable {
+            let client = session.client()?.plain();
+            return variable.undo(session, &client, &force);
+        }
+        (secret, Vec::new())
+    } else {
+        let mut project = arguments.target.open(session)?;
+        (project.own_secret(None)?, project.review(session))
+    };
 
-    match variable {
-        Some(variable) => variable.undo(session, &client, force),
-        None => update::edit_each(
-            session,
-            &client,
-            &[(secret.versioned()?, BulkEdit { undo: true, ..BulkEdit::default() })],
-            force,
-        ),
-    }
+    let client = session.client()?.plain();
+    let edit = BulkEdit { undo: true, ..BulkEdit::default() };
+    update::edit_each(session, &client, &[(secret.versioned()?, edit)], own, &force)
 }

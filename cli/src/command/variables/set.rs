@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::Args;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::rotations::{Alphabet, Generator};
 use keyward_api::variables::{BulkEdit, Existing, VariableEdit};
+use keyward_model::text::printable;
 use serde_json::Value;
 
 use super::{Conflicts, Writing, require_names};
@@ -21,14 +23,18 @@ use crate::terminal::input;
 #[derive(Args)]
 #[command(
     after_help = "Examples:\n  keyward set STRIPE_KEY\n  keyward set -environment=staging PORT=8080 DEBUG=false\n  \
-                        keyward set -generate SESSION_KEY\n  keyward set -keep @.env"
+                        keyward set -generate SESSION_KEY\n  keyward set -keep @.env\n  \
+                        keyward set -exact -dry-run @.env"
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
     target: Target,
-    /// Give each NAME a random value of 64 hexadecimal digits
+    /// Give each NAME a random value of 64 hexadecimal digits; one that has a value needs -replace or -keep
     #[arg(long)]
     generate: bool,
+    /// Make the secret equal to the file: replace the values that differ, and remove the other variables
+    #[arg(long, conflicts_with_all = ["generate", "keep"])]
+    exact: bool,
     /// `NAME` (asks for the value), `NAME=VALUE`, `NAME=-` (standard input), `NAME=@file`, or `@.env`
     #[arg(required = true)]
     variables: Vec<String>,
@@ -41,53 +47,63 @@ pub(crate) struct Arguments {
 /// Writes one version of each secret that holds one of the variables.
 ///
 /// # Errors
-/// The input is invalid, or a write is refused. The secrets that were written before it have been named.
+/// The input is invalid, or the change is refused.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let force = arguments.writing.begin(session);
     let mut project = arguments.target.open(session)?;
     let (values, imported) = arguments.values(session)?;
-    let choice = arguments.conflicts.choice();
-    let existing = choice.or((!imported.is_empty()).then_some(Existing::Refuse));
+    // A failed export must not empty the secret.
+    if arguments.exact && imported.is_empty() {
+        return Err(CliError::Usage("-exact needs a file with at least one variable, as `@FILE` or `-`".into()));
+    }
+    let choice = arguments.conflicts.choice().or(arguments.exact.then_some(Existing::Replace));
+    let existing = choice.or((arguments.generate || !imported.is_empty()).then_some(Existing::Confirm));
 
     let mut writes = BTreeMap::new();
     for (name, value) in values {
         let variable = project.place(session, &name)?;
-        // A prefix in the mapping makes a reserved key harmless.
-        let keys = std::iter::once(&variable.key).filter(|key| **key == name);
-        let harm = update::reserved(session, &project.client, &variable.secret, keys, !project.is_named);
-        project.harm.extend(harm);
-
         let length = u32::try_from(GENERATED_DIGITS).ok();
         let generator = Generator { alphabet: Some(Alphabet::Hex), length, ..Generator::default() };
         let change = if arguments.generate { VariableEdit::generate(generator) } else { operation::set(&value) };
-        // To name a variable is to mean its change.
-        let overwrite = (existing == Some(Existing::Refuse) && !imported.contains(&name)).then_some(true);
+        // To give a variable its value is to mean its change.
+        let is_named = !arguments.generate && !imported.contains(&name);
+        let overwrite = (is_named && existing == Some(Existing::Confirm)).then_some(true);
 
         let empty = BulkEdit { existing, ..BulkEdit::default() };
         let (_, edit) = writes.entry(variable.secret.name()).or_insert((variable.secret, empty));
         edit.variables.insert(variable.key, VariableEdit { overwrite, ..change });
     }
+    // The project takes only single keys from its other secrets, and the rest of those stays.
+    if arguments.exact {
+        let name = project.own_secret(None)?.name();
+        let Some((_, edit)) = writes.get_mut(&name) else {
+            return Err(CliError::Usage(format!("the file has no variable of {}", printable(&name))));
+        };
+        edit.exact = true;
+    }
     for (secret, _) in writes.values() {
         project.note_write(session, secret, false);
     }
-    project.review(session, force)?;
+    let mut own = project.review(session);
 
-    // Only now, so that nobody types a value that has no place.
     if let [name] = arguments.variables.as_slice()
         && !(arguments.generate || has_value(name))
     {
-        let value = arguments.ask(name)?;
+        if Path::new(name).is_file() {
+            let finding = Finding::new(HarmKind::Mistake, format!("this would set a variable called {name}"));
+            own.push(finding.remedy(format!("`@{name}` reads that file")));
+        }
+        // Nobody should type a value that has no place.
+        force.confirm(std::mem::take(&mut own))?;
+
+        let value = ask(name)?;
         for change in writes.values_mut().flat_map(|(_, edit)| edit.variables.values_mut()) {
             change.value = operation::set(&value).value;
         }
     }
 
-    // The server may refuse an empty value, and no other secret must have changed by then.
-    let is_empty = |change: &VariableEdit| change.value.as_ref().is_some_and(|value| value.expose().get() == r#""""#);
-    let (mut edits, others): (Vec<_>, Vec<_>) =
-        writes.into_values().partition(|(_, edit)| edit.variables.values().any(is_empty));
-    edits.extend(others);
-    update::edit_each(session, &project.client, &edits, force)
+    let edits: Vec<_> = writes.into_values().collect();
+    update::edit_each(session, &project.client, &edits, own, &force)
 }
 
 impl Arguments {
@@ -124,18 +140,13 @@ impl Arguments {
         values.extend(bare.into_iter().map(|name| (name.clone(), Value::Null)));
         Ok((values, imported))
     }
+}
 
-    fn ask(&self, name: &str) -> Result<Value, CliError> {
-        if Path::new(name).is_file() {
-            self.writing
-                .force
-                .confirm(&format!("this would set a variable called {name}; `@{name}` reads that file"))?;
-        }
-        let text = input::hidden_value(name)?;
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(no_value()),
-            text => Ok(text.into()),
-        }
+fn ask(name: &str) -> Result<Value, CliError> {
+    let text = input::hidden_value(name)?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(no_value()),
+        text => Ok(text.into()),
     }
 }
 

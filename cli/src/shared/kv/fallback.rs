@@ -1,9 +1,10 @@
-//! Changes variables in Vault or OpenBao, which lack Keyward's operations.
+//! Changes variables in Vault or OpenBao, which lack Keyward's operations and its comparison.
 
 use keyward_api::SecretData;
 use keyward_api::bulk::OperationResult;
 use keyward_api::error::Code;
 use keyward_api::kv::WriteOptions;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::{BulkEdit, Existing};
 use keyward_model::text::listed;
 use keyward_model::{Entropy as _, OsEntropy};
@@ -15,55 +16,89 @@ use zeroize::Zeroizing;
 use super::folder::{self, Data};
 use super::given::patch_on_server;
 use super::operation;
-use super::update::{self, Changes, GENERATED_DIGITS};
+use super::update::{self, Changes, Decision, GENERATED_DIGITS, Reader};
 use super::variable::Variable;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::confirm::Force;
 use crate::terminal::input;
 
-/// Sets, generates and removes variables as the server's `edit` does, and reports the result.
-pub(crate) fn edit(
+/// Sets, generates and removes variables as the server's `edit` does, and reports the results.
+pub(crate) fn edit_each(
     session: &mut Session,
     client: &Client,
-    secret: &SecretPath,
-    edit: &BulkEdit,
+    edits: &[(SecretPath, BulkEdit)],
+    mut own: Vec<Finding>,
+    force: &Force,
 ) -> Result<(), CliError> {
     // Only a copy can create its destination anew.
-    if edit.recreate || edit.undo {
+    if edits.iter().any(|(_, edit)| edit.recreate || edit.undo) {
         return operation::require_keyward(client);
     }
 
-    let read = if edit.existing.is_some() { update::values } else { update::names };
-    update::apply(session, client, secret, read, Force::GIVEN, &|current| {
-        let mut changes = Changes::new();
-        let mut conflicts = Vec::new();
-        for (key, change) in &edit.variables {
-            let value = match &change.value {
-                Some(json) => {
-                    let too_deep = |_| CliError::Usage("a value is nested too deeply".into());
-                    Some(serde_json::from_str(json.expose().get()).map_err(too_deep)?)
-                }
-                None if change.generate.is_some() => Some(random_text()),
-                None if change.remove => None,
-                None => return Err(CliError::missing_field("keyward_version")),
-            };
-            match edit.existing.filter(|_| change.overwrite != Some(true)).zip(current.get(key)) {
-                Some((_, old)) if Some(old) == value.as_ref() => {}
-                Some((Existing::Keep, _)) => {}
-                Some((Existing::Refuse, _)) => conflicts.push(key.clone()),
-                Some((Existing::Replace, _)) | None => changes.extend([(key.clone(), value)]),
-            }
-        }
+    for (secret, edit) in edits.iter().filter(|(_, edit)| edit.existing == Some(Existing::Confirm)) {
+        let current = update::live(secret, reader(edit)(client, secret)?)?;
+        own.extend(decide(secret, edit, &current)?.1);
+    }
+    force.confirm(own)?;
 
-        if !conflicts.is_empty() {
-            let detail = format!("the value differs for {}", listed(conflicts));
-            let refusal =
-                OperationResult { code: Some(Code::KEY_EXISTS.to_string()), detail, ..OperationResult::default() };
-            update::check(&secret.name(), &refusal)?;
+    for (secret, edit) in edits {
+        update::apply(session, client, secret, reader(edit), force, &|current| decide(secret, edit, current))?;
+    }
+    Ok(())
+}
+
+/// The harm of replacing the whole secret, which has the variables `before`. If only their names are known, no emptied
+/// value is found.
+pub(crate) fn losses(secret: &SecretPath, before: &Data, after: &Data, remedy: &str) -> Option<Finding> {
+    let is_emptied = |key: &String, old: &Value| {
+        after.get(key).is_some_and(|new| new == "") && old.as_str().is_some_and(|text| !text.is_empty())
+    };
+    let dropped: Vec<_> = before.keys().filter(|key| !after.contains_key(*key)).cloned().collect();
+    let emptied: Vec<_> = before.iter().filter(|(key, old)| is_emptied(key, old)).map(|(key, _)| key.clone()).collect();
+
+    let lists = [("drop", dropped), ("empty", emptied)].into_iter().filter(|(_, keys)| !keys.is_empty());
+    let parts: Vec<_> = lists.map(|(verb, keys)| format!("{verb} {}", listed(keys))).collect();
+    let name = secret.name();
+    let text = format!("this would {} in {name}", parts.join(" and "));
+    (!parts.is_empty()).then(|| Finding::new(HarmKind::Drops, text).secret(name).remedy(remedy))
+}
+
+/// Values are read only if the edit compares them.
+fn reader(edit: &BulkEdit) -> Reader {
+    let has_values = edit.variables.values().any(|change| change.value.is_some());
+    if has_values && (edit.exact || edit.existing.is_some()) { update::values } else { update::names }
+}
+
+fn decide(secret: &SecretPath, edit: &BulkEdit, current: &Data) -> Result<Decision, CliError> {
+    let others = current.keys().filter(|key| edit.exact && !edit.variables.contains_key(*key));
+    let mut changes: Changes = others.map(|key| (key.clone(), None)).collect();
+    let mut findings = Vec::new();
+
+    let existing = edit.existing.or(edit.exact.then_some(Existing::Replace));
+    for (key, change) in &edit.variables {
+        let value = match &change.value {
+            Some(json) => {
+                let too_deep = |_| CliError::Usage("a value is nested too deeply".into());
+                Some(serde_json::from_str(json.expose().get()).map_err(too_deep)?)
+            }
+            None if change.generate.is_some() => Some(random_text()),
+            None if change.remove => None,
+            None => return Err(CliError::missing_field("keyward_version")),
+        };
+        match existing.filter(|_| change.overwrite != Some(true)).zip(current.get(key)) {
+            Some((_, old)) if Some(old) == value.as_ref() => continue,
+            Some((Existing::Keep, _)) => continue,
+            Some((Existing::Confirm | Existing::Refuse, _)) => {
+                let text = format!("this would replace the value of {} in {}", listed([key.clone()]), secret.name());
+                let finding = Finding::new(HarmKind::Drops, text).secret(secret.name()).variable(key.clone());
+                findings.push(finding.remedy("-replace takes the new value, and -keep the present one"));
+            }
+            Some((Existing::Replace, _)) | None => {}
         }
-        Ok(changes)
-    })
+        changes.insert(key.clone(), value);
+    }
+    Ok((changes, findings))
 }
 
 /// Writes the changes onto version `number`, which has the variables `before`. The result is that of the server's `edit`.
@@ -76,11 +111,7 @@ pub(crate) fn write(
     changes: &Changes,
 ) -> Result<OperationResult, CliError> {
     let keys = update::effect(before, changes);
-    if keys.absent.len() == changes.len() {
-        return Ok(OperationResult::done());
-    }
-
-    if session.global.is_preview {
+    if keys.absent.len() == changes.len() || session.global.is_preview {
         return Ok(OperationResult { keys: Some(keys), ..OperationResult::done() });
     }
 
@@ -117,6 +148,7 @@ pub(crate) fn copy(
     to: &Variable,
     is_move: bool,
     overwrites: bool,
+    force: &Force,
 ) -> Result<(), CliError> {
     let value = read(client, from)?;
     let is_rename = is_move && from.secret == to.secret;
@@ -124,20 +156,20 @@ pub(crate) fn copy(
         true => Ok(Changes::from([(from.key.clone(), None)])),
         false => Err(CliError::Absent(format!("somebody has changed {} meanwhile", from.name()), None)),
     };
-    update::apply(session, client, &to.secret, update::values, Force::GIVEN, &|current| {
+    update::apply(session, client, &to.secret, update::values, force, &|current| {
         let mut changes = if is_rename { removal(current)? } else { Changes::new() };
         match current.get(&to.key) {
             Some(old) if *old == value => {}
             Some(_) if !overwrites => return Err(to.has_another_value()),
             _ => changes.extend([(to.key.clone(), Some(value.clone()))]),
         }
-        Ok(changes)
+        Ok((changes, Vec::new()))
     })?;
 
     if !is_move || is_rename {
         return Ok(());
     }
-    update::apply(session, client, &from.secret, update::values, Force::GIVEN, &removal)
+    update::apply(session, client, &from.secret, update::values, force, &|current| Ok((removal(current)?, Vec::new())))
         .inspect_err(|_| session.output.hint(&format!("{} was copied, but not removed", from.name())))
 }
 
@@ -211,7 +243,7 @@ fn merged(mut data: Data, changes: &Changes) -> Data {
 }
 
 fn read(client: &Client, variable: &Variable) -> Result<Value, CliError> {
-    let Variable { secret, key, selector } = variable;
+    let Variable { secret, key, selector, .. } = variable;
     let reference = Reference { scheme: None, name: secret.name(), key: Some(key.clone()), selector: selector.clone() };
     let body = reference.read_at(client, secret)?.map(|response| response.body).unwrap_or_default();
 

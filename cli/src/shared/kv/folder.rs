@@ -1,20 +1,20 @@
 //! The secrets below a folder, and `kv list -r` and `kv delete -r`.
 //!
-//! Only Vault's routes are used, so these commands also work on KV version 1 and against Vault.
+//! Only Vault's routes are needed, so these commands also work on KV version 1 and against Vault.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use std::collections::BTreeMap;
-
+use keyward_api::bulk_operations::BulkDelete;
 use keyward_model::secret_uri::covers;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error};
 use serde_json::{Map, Value};
 
+use super::operation;
 use crate::error::{CliError, additions};
 use crate::session::Session;
-use crate::shared::confirm::{Flag, Force, confirm};
+use crate::shared::confirm::{self, Force};
 use crate::terminal::input;
 
 /// The keys and values of a secret.
@@ -125,10 +125,15 @@ pub(crate) fn delete(
     client: &Client,
     folder: &SecretPath,
     yes: bool,
-    force: Force,
+    force: &Force,
 ) -> Result<(), CliError> {
     let mut omissions = Omissions::default();
     let secrets: Vec<_> = walk(client, folder, &mut omissions)?.iter().map(|name| folder.child(name)).collect();
+    if !session.output.has_vault_words() {
+        let uris = secrets.iter().filter_map(|secret| operation::uri(client, secret));
+        force.confirm(operation::findings(client, uris.map(|uri| BulkDelete { uri, versions: None }))?)?;
+    }
+
     let undo = if folder.keeps_deleted {
         let flag = if input::is_interactive() { "" } else { " -yes" };
         let command = format!("keyward kv undelete -r{flag} {}", quoted(&folder.name()));
@@ -138,7 +143,7 @@ pub(crate) fn delete(
     };
     confirm_list(secrets.iter(), &format!("these secrets would be deleted ({undo})"), yes)?;
 
-    let client = force.guard(&session.output, client);
+    let client = confirm::guard(&session.output, client, &force.accepted());
     for secret in secrets {
         if omissions.catch(secret.name(), client.delete(&secret.value(), &[]))?.is_some() {
             session.output.print_status(&format!("deleted {}", printable(&secret.name())))?;
@@ -155,7 +160,7 @@ pub(crate) fn confirm_list<'a>(
     yes: bool,
 ) -> Result<(), CliError> {
     let names: Vec<_> = secrets.map(SecretPath::name).collect();
-    confirm(&format!("{heading}:\n{}", names.join("\n")), Flag::Yes(yes))
+    confirm::agree(&format!("{heading}:\n{}", names.join("\n")), yes)
 }
 
 /// The sorted, relative paths of all secrets below `folder`. Fails if that has nothing in it.

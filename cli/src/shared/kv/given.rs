@@ -20,12 +20,6 @@ pub(crate) fn values(session: &mut Session, arguments: &[String]) -> Result<inpu
     Ok(given)
 }
 
-/// The harm of a `name=-` that got nothing, as from a pipe that has failed.
-pub(crate) fn failed_pipe(session: &Session, arguments: &[String], given: &input::ParsedArguments) -> Option<String> {
-    let name = given.empty.iter().find(|name| arguments.contains(&format!("{name}=-")))?;
-    (!session.output.has_vault_words()).then(|| format!("no value was given for `{name}`: check where it comes from"))
-}
-
 /// Drops the line end of `name=-`: `echo` adds one, which is no part of a token. A text of several lines stays as it is.
 pub(crate) fn drop_line_end(members: &mut Map<String, Value>, argument: &str) {
     if let Some(Value::String(text)) = argument.strip_suffix("=-").and_then(|name| members.get_mut(name))

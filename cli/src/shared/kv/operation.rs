@@ -1,20 +1,28 @@
 //! The server's operations on the variables of one secret.
 
 use keyward_api::SecretJson;
-use keyward_api::bulk::{OperationResult, SearchPage, SearchRequest};
+use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage, SearchRequest};
 use keyward_api::bulk_operations::{BulkOperation, BulkRequest};
 use keyward_api::error::Code;
+use keyward_api::outcome::{Accepted, Finding};
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::routes::secrets::SEARCH_SECRETS;
 use keyward_api::variables::{BulkNames, VariableEdit};
 use keyward_model::text::printable;
 use keyward_sdk::kv::SecretPath;
-use keyward_sdk::{Client, Error};
+use keyward_sdk::{Client, Error, Reference, Refusal};
 use serde_json::Value;
 
+use super::previous;
 use crate::error::CliError;
+use crate::session::Session;
+use crate::shared::confirm::Force;
+use crate::shared::secret;
+use crate::terminal::input;
 use crate::terminal::output::Output;
 
+/// The operations of one request.
+pub(crate) const BATCH: usize = 100;
 /// The code of a secret that does not exist.
 pub(crate) const NOT_FOUND: &str = Code::SECRET_NOT_FOUND.as_str();
 /// The largest number that the server's own API takes: 2^53 - 1.
@@ -26,14 +34,83 @@ pub(crate) fn set(value: &Value) -> VariableEdit {
     VariableEdit::set(if is_large { SecretJson::of(&value.to_string().into()) } else { SecretJson::of(value) })
 }
 
-/// Has the server apply one operation.
-pub(crate) fn send(
+/// Has the server apply one operation that does no harm.
+pub(crate) fn send(client: &Client, operation: impl Into<BulkOperation>) -> Result<OperationResult, CliError> {
+    send_accepting(client, operation, &Accepted::NONE)
+}
+
+/// Has the server apply one operation, in spite of the `accepted` harm.
+pub(crate) fn send_accepting(
     client: &Client,
     operation: impl Into<BulkOperation>,
-    force: bool,
+    accepted: &Accepted,
 ) -> Result<OperationResult, CliError> {
     require_keyward(client)?;
-    Ok(client.call(&RUN_BULK.with(&BulkRequest { force, ..BulkRequest::of([operation]) }))?.only()?)
+    Ok(post(client, BulkRequest { force: accepted.clone(), ..BulkRequest::of([operation]) })?.only()?)
+}
+
+/// Sends a batch of changes, also to a node of the previous release.
+pub(crate) fn post(client: &Client, mut request: BulkRequest) -> Result<BulkResponse, Error> {
+    let response = client.call(&RUN_BULK.with(&request));
+    if let Err(Error::Refused(refusal)) = &response
+        && previous::reword(&mut request, refusal)?
+    {
+        return client.call(&RUN_BULK.with(&request));
+    }
+    response
+}
+
+/// Makes one change, unless it has harm that `force` does not accept. `request` sends its dry run, or the change itself.
+/// The command's `own` findings are listed together with the server's.
+pub(crate) fn judged(
+    session: &Session,
+    mut own: Vec<Finding>,
+    force: &Force,
+    request: impl Fn(bool, &Accepted) -> Result<OperationResult, CliError>,
+) -> Result<OperationResult, CliError> {
+    if session.global.is_preview {
+        let result = request(true, &Accepted::NONE)?;
+        own.extend(findings_in(&result));
+        force.confirm(own)?;
+        return Ok(result);
+    }
+    force.send_with(own, || Ok(findings_in(&request(true, &Accepted::NONE)?)), |accepted| request(false, accepted))
+}
+
+/// The findings in the outcome of an operation.
+pub(crate) fn findings_in(result: &OperationResult) -> Vec<Finding> {
+    result.keys.as_ref().map(|outcome| outcome.findings.clone()).unwrap_or_default()
+}
+
+/// The findings of any number of operations, from dry runs. They do not cover those that [`preview`] cannot judge.
+pub(crate) fn findings(
+    client: &Client,
+    operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+) -> Result<Vec<Finding>, CliError> {
+    Ok(preview(client, operations)?.into_iter().flatten().flatten().collect())
+}
+
+/// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
+pub(crate) fn preview(
+    client: &Client,
+    operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+) -> Result<Vec<Option<Vec<Finding>>>, CliError> {
+    let mut operations = operations.into_iter().peekable();
+    let has_dry_run = operations.peek().is_some() && !input::is_dry_run() && client.is_keyward()?;
+
+    let mut previews = Vec::new();
+    while operations.peek().is_some() {
+        let batch = BulkRequest::of(operations.by_ref().take(BATCH));
+        let request = BulkRequest { dry_run: true, continue_on_error: true, ..batch };
+        let results = match has_dry_run.then(|| client.call(&RUN_BULK.with(&request))) {
+            // The change itself may take another route, on which it is still judged.
+            None | Some(Err(Error::Refused(Refusal { status: 400 | 403 | 413, .. }))) => Vec::new(),
+            Some(response) => response?.results,
+        };
+        let preview = |index: usize| results.get(index).filter(|result| result.is_done()).map(findings_in);
+        previews.extend((0..request.operations.len()).map(preview));
+    }
+    Ok(previews)
 }
 
 /// Returns one result for each operation, also for one that is refused.
@@ -49,7 +126,7 @@ pub(crate) fn send_each(
 
 /// The result of the operation `names`.
 pub(crate) fn names(client: &Client, secret: &SecretPath) -> Result<OperationResult, CliError> {
-    send(client, BulkNames { uri: name(client, secret)? }, false)
+    send(client, BulkNames { uri: name(client, secret)? })
 }
 
 /// The pages of a search, each requested when it is needed.
@@ -98,7 +175,14 @@ pub(crate) fn require_keyward(client: &Client) -> Result<(), CliError> {
     Err(CliError::Absent("this command needs a Keyward server".into(), Some(hint.into())))
 }
 
-/// The secret as an operation names it. Only on Vault's API may a name begin with its tenant.
+/// The secret as the operations name it that take only a URI. `None` if it has none.
+pub(crate) fn uri(client: &Client, secret: &SecretPath) -> Option<String> {
+    let uri = Reference { name: name(client, secret).ok()?, ..Reference::default() }.uri();
+    let uri = if secret.has_scheme { secret::with_mount_scheme(client, uri).ok()? } else { uri };
+    secret::read(&uri).is_some_and(|parsed| parsed.key().is_none() && parsed.selector().is_none()).then_some(uri)
+}
+
+/// The secret as an operation on variables names it. Only on Vault's API may a name begin with its tenant.
 pub(crate) fn name(client: &Client, secret: &SecretPath) -> Result<String, CliError> {
     let whole = secret.name();
     let prefix = client.own_tenant().map(|tenant| format!("{tenant}/"));

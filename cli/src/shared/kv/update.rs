@@ -1,23 +1,25 @@
-//! Has the server change some variables of a secret, and reports the result.
+//! Has the server change some variables of a secret.
 
 use std::collections::BTreeMap;
 
 use keyward_api::SecretJson;
 use keyward_api::bulk::OperationResult;
+use keyward_api::bulk_operations::BulkRequest;
 use keyward_api::error::Code;
-use keyward_api::variables::{BulkEdit, EditedKeys, Existing, VariableEdit, VariableName};
-use keyward_model::text::{printable, quoted};
+use keyward_api::outcome::{Accepted, Finding, Outcome};
+use keyward_api::variables::{BulkEdit, VariableEdit, VariableName};
+use keyward_model::text::quoted;
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error, Refusal};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::fallback;
 use super::folder::{self, Data, Version};
-use super::operation;
+use super::operation::{self, BATCH};
+use super::outcome::report;
 use crate::error::{CliError, additions, rule};
 use crate::session::Session;
-use crate::shared::confirm::{Force, UNCHANGED};
-use crate::shared::project;
+use crate::shared::confirm::Force;
 use crate::terminal::input;
 use crate::terminal::text::escaped;
 
@@ -29,8 +31,11 @@ const RETRIES_MAX: usize = 20;
 /// The new value of each variable; `None` removes it.
 pub(crate) type Changes = BTreeMap<String, Option<Value>>;
 
+/// Changes, and the harm that only the command line can see in them.
+pub(crate) type Decision = (Changes, Vec<Finding>);
+
 /// Either [`names`] or [`values`].
-type Reader = fn(&Client, &SecretPath) -> Result<Version, Error>;
+pub(crate) type Reader = fn(&Client, &SecretPath) -> Result<Version, Error>;
 
 /// The current version without its values. `None` if the server or the caller's rights do not allow that.
 pub(crate) fn subkeys(client: &Client, secret: &SecretPath) -> Result<Option<Version>, Error> {
@@ -113,41 +118,46 @@ fn deleted(secret: &SecretPath) -> CliError {
     CliError::Absent(format!("the current version of {name} is deleted"), Some(hint))
 }
 
-/// Writes one version with these changes.
-pub(crate) fn store(
-    session: &mut Session,
-    client: &Client,
-    secret: &SecretPath,
-    changes: &Changes,
-    force: Force,
-) -> Result<(), CliError> {
-    edit_each(session, client, &[(secret.clone(), to_edit(changes))], force)
-}
-
-/// Makes one change in each secret, and reports it. A different value in any of them stops all.
+/// Makes one change in each secret, and reports it. All are judged before the first is written, together with the
+/// command's `own` findings.
 pub(crate) fn edit_each(
     session: &mut Session,
     client: &Client,
     edits: &[(SecretPath, BulkEdit)],
-    force: Force,
+    mut own: Vec<Finding>,
+    force: &Force,
 ) -> Result<(), CliError> {
-    for (secret, change) in edits.iter().skip(1).filter(|(_, change)| change.existing == Some(Existing::Refuse)) {
-        let preview = BulkEdit { dry_run: true, ..change.clone() };
-        if let Some(result) = edit(session, client, secret, preview, Force::GIVEN)? {
-            check(&secret.name(), &result)?;
-        }
+    if !client.is_keyward()? {
+        return fallback::edit_each(session, client, edits, own, force);
+    }
+    print_policy(session, edits)?;
+    if let [(secret, _)] = edits {
+        let result =
+            operation::judged(session, own, force, |is_dry, accepted| send_one(client, edits, is_dry, accepted))?;
+        return report(session, secret, &result);
     }
 
-    for (index, (secret, change)) in edits.iter().enumerate() {
-        let result = edit(session, client, secret, change.clone(), force).map_err(|error| match error {
-            CliError::Usage(text) if index > 0 => {
-                CliError::Usage(text.replace(UNCHANGED, "the earlier secrets are written, but not this one"))
+    // A batch is refused whole for its harm, but any other failure would come after the earlier writes.
+    let is_preview = session.global.is_preview;
+    if is_preview || !session.global.is_dry_run() {
+        for batch in edits.chunks(BATCH) {
+            for ((secret, _), result) in batch.iter().zip(send(client, batch, true, &Accepted::NONE)?) {
+                check(&secret.name(), &result)?;
+                if is_preview {
+                    report(session, secret, &result)?;
+                }
+                own.extend(operation::findings_in(&result));
             }
-            error => error,
-        });
-        match result? {
-            Some(result) => report(session, secret, &result)?,
-            None => fallback::edit(session, client, secret, change)?,
+        }
+    }
+    force.confirm(own)?;
+    if is_preview {
+        return Ok(());
+    }
+
+    for batch in edits.chunks(BATCH) {
+        for ((secret, _), result) in batch.iter().zip(force.send(|accepted| send(client, batch, false, accepted))?) {
+            report(session, secret, &result)?;
         }
     }
     Ok(())
@@ -159,22 +169,22 @@ pub(crate) fn apply(
     client: &Client,
     secret: &SecretPath,
     read: Reader,
-    force: Force,
-    decide: &dyn Fn(&Data) -> Result<Changes, CliError>,
+    force: &Force,
+    decide: &dyn Fn(&Data) -> Result<Decision, CliError>,
 ) -> Result<(), CliError> {
     let mut retries = 0;
     loop {
         let current = read(client, secret)?;
         let number = current.number;
         let before = live(secret, current)?;
-        let changes = decide(&before)?;
+        let (changes, own) = decide(&before)?;
         if changes.is_empty() {
             return report(session, secret, &OperationResult::done());
         }
 
         let change =
             BulkEdit { expected_version: (secret.engine == Engine::V2).then_some(number), ..to_edit(&changes) };
-        let result = match edit(session, client, secret, change, force)? {
+        let result = match edit(session, client, secret, change, own, force)? {
             Some(result) => result,
             None => fallback::write(session, client, secret, number, &before, &changes)?,
         };
@@ -185,52 +195,79 @@ pub(crate) fn apply(
     }
 }
 
-/// Sends the server's operation `edit`. `None` if the server is Vault or OpenBao.
+/// Sends the server's operation `edit`. `None` if the server is Vault or OpenBao; the command's `own` findings are
+/// accepted then, and the caller makes the change.
 pub(crate) fn edit(
     session: &mut Session,
     client: &Client,
     secret: &SecretPath,
-    mut change: BulkEdit,
-    force: Force,
+    change: BulkEdit,
+    own: Vec<Finding>,
+    force: &Force,
 ) -> Result<Option<OperationResult>, CliError> {
     if !client.is_keyward()? {
-        return Ok(None);
+        return force.confirm(own).map(|()| None);
     }
-    // Policies name Vault's path, and not that of the request.
-    if session.global.output_policy {
-        session.output.text(&format!("{}\n", rule::line("PUT", &secret.value(), &["read".to_owned()])))?;
-        return Err(CliError::Quiet(0));
-    }
-    for (key, variable) in &mut change.variables {
-        if let (Some(value), Some(placeholder)) = (&mut variable.value, input::placeholder(key)) {
-            *value = SecretJson::of(&placeholder.as_str().into());
-        }
-    }
-
-    change.uri = operation::name(client, secret)?;
-    change.dry_run |= session.global.is_preview;
-    let result = force.send(|force| operation::send(client, change.clone(), force));
-    let result = result.map_err(|error| name_the_rights(error, secret))?;
-
-    // In a copy, the source may be the deleted one.
-    let is_deleted = matches!(
-        result.code.as_deref().and_then(Code::parse),
-        Some(Code::SECRET_VERSION_DELETED | Code::SECRET_VERSION_DESTROYED)
-    );
-    if is_deleted && !change.recreate {
-        live(secret, subkeys(client, secret)?.unwrap_or_default())?;
-    }
-    Ok(Some(result))
+    let edits = [(secret.clone(), change)];
+    print_policy(session, &edits)?;
+    operation::judged(session, own, force, |is_dry, accepted| send_one(client, &edits, is_dry, accepted)).map(Some)
 }
 
-/// Those of the keys to remove that the secret lacks, for a caller who cannot list its names.
-pub(crate) fn absent(client: &Client, secret: &SecretPath, changes: &Changes) -> Result<Vec<String>, CliError> {
-    if !client.is_keyward()? {
-        return Ok(Vec::new());
+/// Ends a command with `-output-policy`. Policies name Vault's path, and not that of the request.
+fn print_policy(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Result<(), CliError> {
+    if !session.global.output_policy {
+        return Ok(());
     }
-    let preview = BulkEdit { uri: operation::name(client, secret)?, dry_run: true, ..to_edit(changes) };
-    let result = operation::send(client, preview, false);
-    Ok(result.map_err(|error| name_the_rights(error, secret))?.keys.map(|keys| keys.absent).unwrap_or_default())
+    for (secret, _) in edits {
+        session.output.text(&format!("{}\n", rule::line("PUT", &secret.value(), &["read".to_owned()])))?;
+    }
+    Err(CliError::Quiet(0))
+}
+
+fn send_one(
+    client: &Client,
+    edits: &[(SecretPath, BulkEdit)],
+    dry_run: bool,
+    accepted: &Accepted,
+) -> Result<OperationResult, CliError> {
+    send(client, edits, dry_run, accepted)?.pop().ok_or_else(|| CliError::missing_field("results"))
+}
+
+/// Sends the edits as one batch, and returns a result for each.
+fn send(
+    client: &Client,
+    edits: &[(SecretPath, BulkEdit)],
+    dry_run: bool,
+    accepted: &Accepted,
+) -> Result<Vec<OperationResult>, CliError> {
+    let mut operations = Vec::with_capacity(edits.len());
+    for (secret, change) in edits {
+        let mut change = BulkEdit { uri: operation::name(client, secret)?, dry_run, ..change.clone() };
+        for (key, variable) in &mut change.variables {
+            if let (Some(value), Some(placeholder)) = (&mut variable.value, input::placeholder(key)) {
+                *value = SecretJson::of(&placeholder.as_str().into());
+            }
+        }
+        operations.push(change);
+    }
+
+    let request = BulkRequest { force: accepted.clone(), ..BulkRequest::of(operations) };
+    let results = operation::post(client, request).map_err(|error| name_the_rights(error.into(), edits))?.results;
+    if results.len() != edits.len() {
+        return Err(CliError::missing_field("results"));
+    }
+
+    // In a copy, the source may be the deleted one.
+    let is_deleted = |result: &OperationResult| {
+        let code = result.code.as_deref().and_then(Code::parse);
+        matches!(code, Some(Code::SECRET_VERSION_DELETED | Code::SECRET_VERSION_DESTROYED))
+    };
+    for ((secret, change), result) in edits.iter().zip(&results) {
+        if is_deleted(result) && !change.recreate {
+            live(secret, subkeys(client, secret)?.unwrap_or_default())?;
+        }
+    }
+    Ok(results)
 }
 
 /// Prints the warnings of an operation on `name`, and fails unless it was done.
@@ -258,33 +295,9 @@ pub(crate) fn check(name: &str, result: &OperationResult) -> Result<(), CliError
     Err(CliError::Absent(escaped(&format!("{name}: {cause}")).into_owned(), hint))
 }
 
-/// Reports the result of an edit in one line, or fails with its cause.
-pub(crate) fn report(session: &mut Session, secret: &SecretPath, result: &OperationResult) -> Result<(), CliError> {
-    require_done(session, &secret.name(), result)?;
-    let none = EditedKeys::default();
-    let keys = result.keys.as_ref().unwrap_or(&none);
-
-    let is_preview = session.global.is_preview;
-    let version = result.version.get().filter(|_| !is_preview);
-    if !session.output.is_for_person() {
-        let mut document = json!({ "secret": secret.name(), "version": version, "keys": by_verb(keys) });
-        if is_preview {
-            document["dry_run"] = true.into();
-        }
-        return session.output.document(&document);
-    }
-
-    let end = match version {
-        Some(number) => format!(" (version {number})"),
-        None if is_preview => " (dry run: nothing was written)".to_owned(),
-        None => String::new(),
-    };
-    session.output.print_status(&format!("{}: {}{end}", printable(&secret.name()), summary(keys)))
-}
-
 /// The effect of these changes on the variables `before`.
-pub(crate) fn effect(before: &Data, changes: &Changes) -> EditedKeys {
-    let mut keys = EditedKeys::default();
+pub(crate) fn effect(before: &Data, changes: &Changes) -> Outcome {
+    let mut keys = Outcome::default();
     for (key, value) in changes {
         let list = match (value, before.contains_key(key)) {
             (None, true) => &mut keys.removed,
@@ -297,47 +310,12 @@ pub(crate) fn effect(before: &Data, changes: &Changes) -> EditedKeys {
     keys
 }
 
-/// The names of the changed variables, as in "added A, B; removed C".
-pub(crate) fn summary(keys: &EditedKeys) -> String {
-    let parts: Vec<_> = by_verb(keys).into_iter().map(|(verb, names)| format!("{verb} {}", names.join(", "))).collect();
-    if parts.is_empty() { "nothing changed".into() } else { escaped(&parts.join("; ")).into_owned() }
-}
-
-/// The harm of adding `keys` to a secret, if `run` would refuse to start with one. A new secret counts only if a project
-/// `is_mapping` it, since `setup` maps such keys by name.
-pub(crate) fn reserved<'a>(
-    session: &Session,
-    client: &Client,
-    secret: &SecretPath,
-    keys: impl Iterator<Item = &'a String>,
-    is_mapping: bool,
-) -> Vec<String> {
-    let is_mapped = |key: &str| project::nearest().is_some_and(|files| files.maps(key));
-    let mut keys: Vec<_> = keys.filter(|key| keyward_dotenv::is_reserved(key) && !is_mapped(key)).collect();
-    if keys.is_empty() || session.output.has_vault_words() || session.global.is_dry_run() {
-        return Vec::new();
-    }
-
-    match names(client, secret).map(|current| current.data) {
-        Ok(Some(present)) => keys.retain(|key| !present.contains_key(*key)),
-        Ok(None) if !is_mapping => keys.clear(),
-        Ok(None) | Err(_) => {}
-    }
-    let name = secret.name();
-    let harm = |key: &String| {
-        format!(
-            "{key} decides what code runs, so `keyward run` would no longer start through `*`: first add \
-             `{key}=SECRET#{key}` at the end of keyward.env, and write {name} as the line with `*` does"
-        )
-    };
-    keys.into_iter().map(harm).collect()
-}
-
 /// The denial of a request to `bulk` names no path, which the author of an ACL policy needs.
-fn name_the_rights(mut error: CliError, secret: &SecretPath) -> CliError {
+fn name_the_rights(mut error: CliError, edits: &[(SecretPath, BulkEdit)]) -> CliError {
     if !error.names_remedy()
         && let CliError::Refused(refusal) = &mut error
         && refusal.is_policy_denial()
+        && let Some((secret, _)) = edits.get(refusal.details.items.first().map_or(0, |(index, _)| *index))
     {
         refusal.details.hint.get_or_insert_with(|| {
             format!(
@@ -349,16 +327,11 @@ fn name_the_rights(mut error: CliError, secret: &SecretPath) -> CliError {
     error
 }
 
-fn to_edit(changes: &Changes) -> BulkEdit {
+/// The edit that makes these changes.
+pub(crate) fn to_edit(changes: &Changes) -> BulkEdit {
     BulkEdit::of(
         changes
             .iter()
             .map(|(key, value)| (key.clone(), value.as_ref().map_or_else(VariableEdit::remove, operation::set))),
     )
-}
-
-fn by_verb(keys: &EditedKeys) -> BTreeMap<&'static str, &Vec<String>> {
-    let EditedKeys { added, changed, kept, removed, set, .. } = keys;
-    let lists = [("added", added), ("changed", changed), ("kept", kept), ("removed", removed), ("set", set)];
-    lists.into_iter().filter(|(_, names)| !names.is_empty()).collect()
 }

@@ -2,12 +2,13 @@
 
 use keyward_api::bulk::{OperationResult, Stage};
 use keyward_api::error::Code;
-use keyward_api::variables::{BulkEdit, EditedKeys, VariableEdit, VariableSource};
+use keyward_api::outcome::{Finding, Outcome};
+use keyward_api::variables::{BulkEdit, VariableEdit, VariableSource};
 use keyward_model::text::printable;
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error, Reference};
 
-use super::{Name, fallback, operation, update};
+use super::{Name, fallback, operation, outcome, update};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::session::names::Names;
@@ -22,6 +23,8 @@ pub(crate) struct Variable {
     pub(crate) key: String,
     /// `version` or `alias` with its value, unless the current version is meant.
     pub(crate) selector: Option<(&'static str, String)>,
+    /// The harm that the project's files show in a change of it.
+    pub(crate) findings: Vec<Finding>,
 }
 
 /// Whether a secret exists.
@@ -65,7 +68,7 @@ impl Variable {
 
         // Otherwise `typos` would warn that no secret is called `path#key`.
         session.global.names = Names::default();
-        Ok(Some(Self { secret, key, selector }))
+        Ok(Some(Self { secret, key, selector, findings: Vec::new() }))
     }
 
     /// Fails if the name is that of a variable, which the command would leave as it is.
@@ -79,17 +82,20 @@ impl Variable {
         }
     }
 
-    /// Refuses a key that the secret lacks, since it may be misspelt.
-    pub(crate) fn delete(&self, session: &mut Session, client: &Client, force: Force) -> Result<(), CliError> {
+    /// Removes the variable. If the secret lacks it, a similar name is suggested.
+    pub(crate) fn delete(&self, session: &mut Session, client: &Client, force: &Force) -> Result<(), CliError> {
         self.require_current()?;
         let known = update::subkeys(client, &self.secret)?.map(|current| current.data.unwrap_or_default());
         if let Some(known) = known
             && !known.contains_key(&self.key)
         {
             let suggestion = printable(&crate::terminal::text::suggestion("", &self.key, known.keys()));
-            return force.confirm(&format!("there is no {}{suggestion}", self.name()));
+            session.output.hint(&format!("warning: there is no {}{suggestion}", self.name()));
+            return outcome::report(session, &self.secret, &OperationResult::done());
         }
-        update::store(session, client, &self.secret, &[(self.key.clone(), None)].into(), force)
+
+        let change = BulkEdit::of([(self.key.clone(), VariableEdit::remove())]);
+        update::edit_each(session, client, &[(self.secret.clone(), change)], self.findings.clone(), force)
     }
 
     /// The variable that `text` names, or the one with this key in the secret `text`.
@@ -112,7 +118,7 @@ impl Variable {
                 self.key
             ))));
         }
-        Ok(Self { secret, key: self.key.clone(), selector })
+        Ok(Self { secret, key: self.key.clone(), selector, findings: Vec::new() })
     }
 
     /// A move within a secret is one write. Between secrets, the source is removed last.
@@ -123,7 +129,7 @@ impl Variable {
         to: &Self,
         is_move: bool,
         overwrites: bool,
-        force: Force,
+        force: &Force,
     ) -> Result<(), CliError> {
         to.require_current()?;
         if is_move {
@@ -133,13 +139,16 @@ impl Variable {
             return Err(CliError::Usage("the source and the destination are the same variable".into()));
         }
 
-        force.confirm_all(&update::reserved(session, client, &to.secret, std::iter::once(&to.key), false))?;
+        let mut own = to.findings.clone();
+        if is_move {
+            own.extend(self.findings.iter().filter(|finding| !to.findings.contains(finding)).cloned());
+        }
 
         let source = self.as_source(client)?;
         let change = if is_move { VariableEdit::move_from(source) } else { VariableEdit::copy(source) };
         let change = BulkEdit::of([(to.key.clone(), VariableEdit { overwrite: Some(overwrites), ..change })]);
-        let Some(result) = update::edit(session, client, &to.secret, change, force)? else {
-            return fallback::copy(session, client, self, to, is_move, overwrites);
+        let Some(result) = update::edit(session, client, &to.secret, change, own, force)? else {
+            return fallback::copy(session, client, self, to, is_move, overwrites, force);
         };
 
         if Code::KEY_EXISTS.matches(result.code.as_deref()) {
@@ -148,7 +157,7 @@ impl Variable {
         if result.stage == Some(Stage::Copied) {
             session.output.hint(&format!("{} was copied, but not removed", self.name()));
         }
-        update::report(session, &to.secret, &result)?;
+        outcome::report(session, &to.secret, &result)?;
 
         if !is_move || self.secret == to.secret {
             return Ok(());
@@ -157,17 +166,17 @@ impl Variable {
         // The result has only the destination's version. The move is done, so an error here must not fail it.
         let source = update::subkeys(client, &self.secret).ok().flatten();
         let version = source.map(|current| current.number).into();
-        let keys = Some(EditedKeys { removed: vec![self.key.clone()], ..EditedKeys::default() });
-        update::report(session, &self.secret, &OperationResult { version, keys, ..OperationResult::done() })
+        let keys = Some(Outcome { removed: vec![self.key.clone()], ..Outcome::default() });
+        outcome::report(session, &self.secret, &OperationResult { version, keys, ..OperationResult::done() })
     }
 
     /// Gives the variable the value from before its last change that is not undone yet.
-    pub(crate) fn undo(&self, session: &mut Session, client: &Client, force: Force) -> Result<(), CliError> {
+    pub(crate) fn undo(&self, session: &mut Session, client: &Client, force: &Force) -> Result<(), CliError> {
         self.require_current()?;
         let secret = self.secret.clone().versioned()?;
 
         let change = BulkEdit::of([(self.key.clone(), VariableEdit::undo())]);
-        let result = match update::edit(session, client, &secret, change, force)? {
+        let result = match update::edit(session, client, &secret, change, self.findings.clone(), force)? {
             Some(result) => result,
             None => fallback::undo(session, client, self)?,
         };

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_agent::run::{ENVIRONMENT_MARK, Mapping, Project};
 use keyward_api::applications::stage;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::VariableChange;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
@@ -12,7 +13,6 @@ use keyward_sdk::kv::{self, Engine, SecretPath};
 
 use crate::error::CliError;
 use crate::session::Session;
-use crate::shared::confirm::Force;
 use crate::shared::kv::folder::Version;
 use crate::shared::kv::update;
 use crate::shared::kv::variable::Variable;
@@ -37,7 +37,7 @@ pub(crate) struct Places {
     /// Whether a secret exists, for those whose current version was read.
     exists: BTreeMap<String, bool>,
     /// The harm that the command would do, besides changing those.
-    pub(crate) harm: Vec<String>,
+    harm: Vec<Finding>,
     /// Whether the environment comes from the flag or the variable, and may be misspelt.
     pub(crate) is_environment_given: bool,
     /// Whether the user has named the secret, instead of the project.
@@ -94,7 +94,7 @@ impl Places {
             if session.global.changes && selector.take().is_some() {
                 self.note_unmapped(session, name, "its mapping names a version or an alias");
             }
-            return Ok(Some(Variable { secret, key, selector }));
+            return Ok(Some(Variable { secret, key, selector, findings: Vec::new() }));
         }
         Ok(None)
     }
@@ -113,7 +113,7 @@ impl Places {
         if is_unmapped {
             self.note_unmapped(session, name, "the project does not map it from the current version");
         }
-        Ok(Variable { secret, key, selector: None })
+        Ok(Variable { secret, key, selector: None, findings: Vec::new() })
     }
 
     /// The project's own KV secret: the one that `*` maps, or else the only one. `*` must be able to set `variable`,
@@ -201,22 +201,24 @@ impl Places {
         let name = secret.name();
         let is_new = self.exists.get(&name).map_or_else(|| is_missing(&self.client, secret), |exists| !exists);
         if is_new && let Some(other) = sibling(&self.client, &name, environment, is_copy) {
-            self.harm.push(format!(
-                "{name} does not exist, so this would create it beside {other}: check the environment, or give \
-                 -secret={name}\nif `{environment}` is in another mount, add `@mount.{environment}=USUAL:OWN` to \
-                 {PROJECT_FILE}"
-            ));
+            let text = format!("{name} does not exist, so this would create it beside {other}");
+            let remedy = format!(
+                "check the environment, or give -secret={name}\nif `{environment}` is in another mount, add \
+                 `@mount.{environment}=USUAL:OWN` to {PROJECT_FILE}"
+            );
+            self.harm.push(Finding::new(HarmKind::Mistake, text).secret(name).remedy(remedy));
         }
     }
 
-    /// Names the overrides that were passed over, and refuses the harm of a change.
-    pub(crate) fn review(&self, session: &mut Session, force: Force) -> Result<(), CliError> {
+    /// Names the overrides that were passed over, and returns the harm that the project's files show in a change.
+    #[must_use]
+    pub(crate) fn review(&self, session: &mut Session) -> Vec<Finding> {
         if !self.overridden.is_empty() {
             let names = printable(&self.overridden.join(", "));
             session.output.hint(&format!("note: this command ignores {LOCAL_FILE}, which may override {names}"));
         }
         if !session.global.changes {
-            return Ok(());
+            return Vec::new();
         }
 
         let shared = self.shared.iter().map(|(name, overriding)| {
@@ -224,14 +226,26 @@ impl Places {
                 || "if you mean that".to_owned(),
                 |own| format!("`keyward set -secret={own} …` overrides it only in this one; if you mean all"),
             );
-            format!("{name} is shared, so this would change other environments too: {advice}, give -secret={name}")
+            Finding::new(HarmKind::Mistake, format!("{name} is shared, so this would change other environments too"))
+                .secret(name.clone())
+                .remedy(format!("{advice}, give -secret={name}"))
         });
-        force.confirm_all(&shared.chain(self.harm.iter().cloned()).collect::<Vec<_>>())
+        shared.chain(self.harm.iter().cloned()).collect()
     }
 
-    /// Whether a name was taken for a key, because the caller may not list the keys.
-    pub(crate) fn has_guessed(&self) -> bool {
-        self.keys.values().any(Option::is_none)
+    /// A secret of the environment in which a name was looked for, if none of those exists.
+    pub(crate) fn missing_secret(&self) -> Option<&String> {
+        let is_shared = |name: &str| {
+            self.project.mappings.iter().any(|mapping| mapping.secret() == name && self.project.shares(mapping))
+        };
+        let own: Vec<_> = self.exists.iter().filter(|(name, _)| !is_shared(name)).collect();
+        own.first().filter(|_| own.iter().all(|(_, exists)| !**exists)).map(|(name, _)| *name)
+    }
+
+    /// Whether `run` leaves out a stored variable of this name, because it is reserved and no line names it.
+    pub(crate) fn leaves_out(&self, name: &str) -> bool {
+        let is_passed = || self.project.mappings.iter().any(|mapping| mapping.sets(name));
+        !self.is_named && keyward_dotenv::is_reserved(name) && !is_passed()
     }
 
     /// The message for a name that [`Places::find`] has not found.
@@ -247,8 +261,8 @@ impl Places {
 
     fn note_unmapped(&mut self, session: &mut Session, name: &str, why: &str) {
         if session.global.changes {
-            self.harm
-                .push(format!("`run` will not get this {name}: {why}; change {PROJECT_FILE}, or give -secret=SECRET"));
+            let finding = Finding::new(HarmKind::Mistake, format!("`run` will not get this {name}: {why}"));
+            self.harm.push(finding.variable(name).remedy(format!("change {PROJECT_FILE}, or give -secret=SECRET")));
         } else {
             warn(session, name, why);
         }

@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::Force;
 use crate::shared::variables::Target;
 
 /// The actions that can change a variable. Asking for these spares the server from sending every read.
@@ -40,9 +39,9 @@ pub(super) struct ChangeFilter {
 /// The secret and the key of `path#KEY`, or of a name in the project. The secret of a path need not exist any more.
 pub(super) fn locate(session: &mut Session, name: &str) -> Result<(String, String), CliError> {
     if !name.contains('/') {
-        // A search writes nothing, so it must not ask about a shared secret.
+        // A search writes nothing, so it can do no harm.
         session.global.changes = false;
-        let variable = Target::default().with(Force::GIVEN).variable(session, name)?;
+        let variable = Target::default().variable(session, name)?;
         return Ok((variable.secret.name(), variable.key));
     }
 

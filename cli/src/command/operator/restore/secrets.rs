@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use keyward_api::Envelope;
+use keyward_api::outcome::Accepted;
 use keyward_api::restore::{RestoreSecretsQuery, RestoredSecret};
 use keyward_api::routes::backups::RESTORE_SECRETS;
 use keyward_backup::destructions::files::ListFile;
@@ -26,15 +27,6 @@ pub(super) fn run(
     path: &str,
 ) -> Result<(), CliError> {
     let keys = arguments.key_file.as_deref().map(|key_file| keys::read_keys(manifest, Some(key_file))).transpose()?;
-    let call = RESTORE_SECRETS.upload_with(&RestoreSecretsQuery {
-        path: path.to_owned(),
-        dry_run: arguments.dry_run,
-        tenant: arguments.tenant.clone(),
-        changes: history.is_some(),
-        until: history.and_then(|history| history.until.clone()),
-        apply_destructions: arguments.destructions.apply_destructions,
-    });
-
     let client = session.client()?.plain();
     let keys = keys.unwrap_or_default();
     if let Some(tenant) = client.own_tenant() {
@@ -44,9 +36,26 @@ pub(super) fn run(
         ));
     }
 
-    let response = destructions::upload(&client, &call.request, lists, file, &keys)?;
+    let upload = |accepted: &Accepted| {
+        let call = RESTORE_SECRETS.upload_with(&RestoreSecretsQuery {
+            path: path.to_owned(),
+            dry_run: arguments.dry_run,
+            tenant: arguments.tenant.clone(),
+            changes: history.is_some(),
+            until: history.and_then(|history| history.until.clone()),
+            apply_destructions: arguments.destructions.apply_destructions,
+            force: accepted.clone(),
+        });
+        destructions::upload(&client, &call.request, lists, file, &keys).map(|response| (call, response))
+    };
+    let force = arguments.force.clone().in_preview(arguments.dry_run);
+    let (call, response) = force.send(upload)?;
     let warnings = response.parse::<Envelope<serde::de::IgnoredAny>>()?.warnings;
     let restored = call.read(&response.body)?;
+    if arguments.dry_run {
+        force.confirm(restored.findings.clone())?;
+    }
+
     let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
     let row = |secret: &RestoredSecret| {
         let version = secret.version.map(|version| format!(" as version {version}")).unwrap_or_default();
