@@ -144,7 +144,7 @@ fn dev_server_end_to_end() {
     run_checked(&["secrets", "enable", "-path=old", "-version=1", "kv"], "");
     run_checked(&["kv", "put", "old/x", "a=b"], "");
     assert_eq!(run_checked(&["kv", "get", "-field=a", "old/x"], ""), "b");
-    run_checked(&["secrets", "disable", "old"], "");
+    run_checked(&["secrets", "disable", "-force=erases", "old"], "");
     run_checked(&["operator", "rotate"], "");
     server.stop();
     assert_eq!(code(&["status"]), Some(1));

@@ -357,8 +357,9 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     }
 
     let open = context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).cloned();
-    if let Some(mount) = open.filter(|_| context.request.is_guarded()) {
-        Refusal::unless_harmless(Box::pin(harm::of_removal(context, &mount)).await?)?;
+    let accepted = context.request.accepted();
+    if let Some(mount) = open.filter(|_| !accepted.is_all()) {
+        Refusal::unless_accepted(&accepted, Box::pin(harm::of_removal(context, &mount)).await?)?;
     }
 
     // Leases are revoked before the command that consumes the approval.

@@ -324,7 +324,23 @@ fn a_mount_that_is_in_use_or_protected_stays() {
             harmful: "keyward secrets disable used",
             refusal: "programs have used used/",
             state: "keyward kv list used",
-            harmless: "keyward secrets disable unused",
+            harmless: "keyward kv delete unused/a; keyward secrets disable unused",
+        },
+        Case {
+            prepare: "for path in office trial; do keyward secrets enable -path=$path kv-v2; done
+                keyward kv put office/bank/codes RECOVERY_CODE=only-copy",
+            harmful: "keyward secrets disable office",
+            refusal: "[erases] this would erase the secrets of office/",
+            state: "keyward kv list office",
+            harmless: "keyward secrets disable trial",
+        },
+        Case {
+            prepare: "for path in old empty; do keyward secrets enable -path=$path -version=1 kv; done
+                keyward kv put old/bank/codes RECOVERY_CODE=only-copy",
+            harmful: "keyward secrets disable old",
+            refusal: "[erases] this would erase the secrets of old/",
+            state: "keyward kv list old",
+            harmless: "keyward secrets disable empty",
         },
         // The commands that the refusal names lift it.
         Case {
@@ -340,7 +356,7 @@ fn a_mount_that_is_in_use_or_protected_stays() {
             refusal: "`keyward machine remove NAME`",
             state: "keyward kv list needed",
             harmless: "keyward report reads -by=principal retired/ | grep retired-shop
-                keyward machine remove retired-shop; keyward secrets disable retired",
+                keyward machine remove retired-shop; keyward kv delete -r -yes retired/; keyward secrets disable retired",
         },
         Case {
             prepare: "for path in kept free; do keyward secrets enable -path=$path transit; keyward write -f $path/keys/a; done

@@ -3,6 +3,7 @@
 //! A move is therefore refused if a document of rules denies something at the old path that it does not deny at the new
 //! one. ACL denials and access entries that name only the old path are harm, of which Vault's clients are warned.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_cedar::{Action, Compiled};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
@@ -15,7 +16,7 @@ use keyward_policy::Capabilities;
 ///
 /// # Errors
 /// A document denies something there that it does not deny at `to`.
-pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec<String>, Refusal> {
+pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec<Finding>, Refusal> {
     let from = mount.path.as_str();
     let mut lapsing = Vec::new();
     let [old, new] =
@@ -44,25 +45,24 @@ pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec
     let mut findings = Vec::new();
     let names = lapsing_policies(tables, from, to);
     if !names.is_empty() {
-        findings
-            .push(format!("denials on {from} stop applying: repeat each for {to} in the ACL policy {}", listed(names)));
+        let remedy = format!("repeat each for {to} in the ACL policy {}", listed(names));
+        findings.push(Finding::new(HarmKind::Exposes, format!("denials on {from} stop applying")).remedy(remedy));
     }
     if has_entries(tables, &format!("{old}/")) && !has_entries(tables, &format!("{new}/")) {
-        findings.push(format!(
-            "entries for {from} do not apply to {to}: remove those of `keyward access list -path={from}`, and give them \
-             again after the move"
-        ));
+        let remedy = format!("remove those of `keyward access list -path={from}`, and give them again after the move");
+        findings.push(Finding::new(HarmKind::Drops, format!("entries for {from} do not apply to {to}")).remedy(remedy));
     }
     Ok(findings)
 }
 
 /// The harm to ACL denials if the secrets of a KV version 1 mount get their paths of version 2.
-pub(super) fn check_upgrade(tables: &Tables, mount: &Mount) -> Option<String> {
+pub(super) fn check_upgrade(tables: &Tables, mount: &Mount) -> Option<Finding> {
     let from = mount.path.as_str();
     let to = format!("{from}data/");
     let names = lapsing_policies(tables, from, &to);
     (!names.is_empty()).then(|| {
-        format!("denials on {from} would stop applying: first repeat each for {to} in the ACL policy {}", listed(names))
+        let remedy = format!("first repeat each for {to} in the ACL policy {}", listed(names));
+        Finding::new(HarmKind::Exposes, format!("denials on {from} would stop applying")).remedy(remedy)
     })
 }
 

@@ -44,10 +44,12 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let mut warnings = Vec::new();
     if let Some(mount) = tables.mounts.get(&from) {
         check_rules(context.worker, &to, mount.scheme())?;
-        warnings = denials::check_move(&tables, mount, &to)?;
-        if context.request.is_guarded() {
-            warnings.extend(Box::pin(harm::of_move(context, mount)).await?);
-            Refusal::unless_harmless(std::mem::take(&mut warnings))?;
+        let mut findings = denials::check_move(&tables, mount, &to)?;
+        warnings.extend(findings.iter().map(ToString::to_string));
+        let accepted = context.request.accepted();
+        if !accepted.is_all() {
+            findings.extend(Box::pin(harm::of_move(context, mount)).await?);
+            Refusal::unless_accepted(&accepted, findings)?;
         }
         if !mount.is_auth() {
             warnings.extend(keyward_leases::irrevocable::of_mount(context.worker, mount).await?);

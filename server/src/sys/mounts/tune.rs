@@ -192,11 +192,11 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
 
     let params = TuneParams::of(context)?;
     let changes_paths = is_kv1(present) && params.options.get("version").is_some_and(|version| version == "2");
-    if changes_paths && context.request.is_guarded() {
+    let accepted = context.request.accepted();
+    if changes_paths && !accepted.is_all() {
         let programs = Box::pin(super::harm::of_reads(context, present)).await?;
-        Refusal::unless_harmless(
-            super::denials::check_upgrade(&tables, present).into_iter().chain(programs).collect(),
-        )?;
+        let findings = super::denials::check_upgrade(&tables, present).into_iter().chain(programs).collect();
+        Refusal::unless_accepted(&accepted, findings)?;
     }
 
     let warnings = config::check_options(context.params)?;

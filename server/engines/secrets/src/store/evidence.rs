@@ -3,6 +3,7 @@
 //! They are gathered before the write, so they guard against mistakes and not against a concurrent reader.
 
 mod audience;
+mod mount;
 mod usage;
 
 use keyward_core::authorization::secret::Authorization;
