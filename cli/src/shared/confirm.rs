@@ -30,8 +30,9 @@ pub(crate) fn agree(text: &str, is_given: bool) -> Result<(), CliError> {
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct Force {
     /// Do it in spite of these kinds of harm, which a refusal names; without a list, in spite of any
-    #[arg(long, value_name = "KIND,…", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    force: Vec<Accepted>,
+    #[arg(id = "force", long = "force", value_name = "KIND,…")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    lists: Vec<Accepted>,
     /// Whether the command only says what it would do.
     #[arg(skip)]
     is_preview: bool,
@@ -58,8 +59,8 @@ impl Force {
     #[must_use]
     pub(crate) fn without_first_plain(&self) -> Self {
         let mut rest = self.clone();
-        if let Some(index) = rest.force.iter().position(Accepted::is_all) {
-            rest.force.remove(index);
+        if let Some(index) = rest.lists.iter().position(Accepted::is_all) {
+            rest.lists.remove(index);
         }
         rest
     }
@@ -111,8 +112,6 @@ impl Force {
         &self,
         request: impl FnMut(&Accepted) -> Result<T, E>,
     ) -> Result<T, CliError> {
-        // A node of the previous release refuses some harm without the code for it.
-        let is_rejected = |error: &CliError| matches!(error, CliError::Refused(Refusal { status: 400 | 409, .. }));
         self.exchange(request, |error| is_rejected(error) || may_lack_evidence(error))
     }
 
@@ -231,7 +230,7 @@ impl Force {
 
     fn given(&self) -> Accepted {
         let mut given = Accepted::NONE;
-        for accepted in &self.force {
+        for accepted in &self.lists {
             given.add(accepted);
         }
         given
@@ -263,6 +262,12 @@ pub(crate) fn findings_of(error: &CliError) -> Vec<Finding> {
         CliError::Refused(refusal) => refusal.findings().to_vec(),
         _ => Vec::new(),
     }
+}
+
+/// Whether the server has rejected the request and written nothing. A node of the previous release refuses some harm so.
+fn is_rejected(error: &CliError) -> bool {
+    let CliError::Refused(refusal @ Refusal { status: 400 | 409, .. }) = error else { return false };
+    !refusal.is_any(&[Code::ALREADY_DONE, Code::IDEMPOTENCY_KEY_REUSED])
 }
 
 /// Whether the server's search for harm may have caused this error, and nothing was written.
