@@ -22,7 +22,7 @@ const (
 	ErrUnauthenticated Kind = "unauthenticated" // the token, login or grant was rejected
 	ErrDenied          Kind = "denied"          // a policy does not permit the request
 	ErrNotFound        Kind = "not_found"       // the secret, version or key is missing, disabled or deleted
-	ErrConflict        Kind = "conflict"        // the state is not the expected one
+	ErrConflict        Kind = "conflict"        // the state is not the expected one, or the change would do harm
 	ErrInvalid         Kind = "invalid"         // the server rejected the request for another reason
 )
 
@@ -38,6 +38,9 @@ type Error struct {
 	Hint       string // the server's advice
 	RequestID  string // the request in the audit log
 	DecisionID string // the argument for `keyward authz explain`
+
+	// Findings is the harm for which the server has refused a change.
+	Findings []Finding
 
 	// OutcomeUnknown says that the request may have taken effect.
 	OutcomeUnknown bool
@@ -113,6 +116,7 @@ func refusal(status int, header http.Header, body []byte) *Error {
 		DecisionID                string `json:"decision_id"`
 		Retryable                 *bool
 		Errors                    []any
+		Findings                  []Finding
 	}
 	if json.Unmarshal(body, &doc) != nil || doc.Code == "" && doc.Errors == nil {
 		e := malformed(status, "is not an error document of Keyward")
@@ -138,6 +142,10 @@ func refusal(status int, header http.Header, body []byte) *Error {
 		message:      oneLine(strings.Join(parts, ": ")),
 		retryAfter:   retryAfter(header),
 		notRetryable: doc.Retryable != nil && !*doc.Retryable,
+	}
+	for _, found := range doc.Findings {
+		found.Text, found.Remedy = oneLine(found.Text), oneLine(found.Remedy)
+		e.Findings = append(e.Findings, found)
 	}
 	cause := header.Get("Keyward-Cause")
 	if header.Get("Keyward-Code") == "" {

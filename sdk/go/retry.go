@@ -3,6 +3,7 @@ package keyward
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"strings"
 	"time"
@@ -47,7 +48,9 @@ func (c *Client) send(ctx context.Context, r request) (reply, *Error) {
 		}
 	}
 	if r.repetition == repeatWithKey {
-		a.request.header = http.Header{"Idempotency-Key": {randomID()}}
+		header := http.Header{"Idempotency-Key": {randomID()}}
+		maps.Copy(header, a.request.header)
+		a.request.header = header
 		a.keyEnd = deadline{c.now(), keyLifetime}
 	}
 	done, err := a.run(ctx)

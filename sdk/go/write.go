@@ -13,25 +13,26 @@ import (
 const dataDepthMax = 32
 
 // Put writes a version that has exactly the keys of data, and returns its number.
-// Values are encoded by encoding/json; use json.Number for long numbers.
-func (c *Client) Put(ctx context.Context, reference string, data map[string]any) (int, error) {
-	return c.put(ctx, reference, data, object{})
+// Values are encoded by encoding/json; use json.Number for long numbers. If nothing differs, no version is added.
+// Harm that force does not accept gives [ErrConflict] with [Error.Findings].
+func (c *Client) Put(ctx context.Context, reference string, data map[string]any, force ...Harm) (int, error) {
+	return c.put(ctx, reference, data, object{}, force)
 }
 
 // CompareAndPut is like [Client.Put], but writes only if expected is the current version; 0 means a new secret.
 // Otherwise it fails with [ErrConflict] and the code CAS_MISMATCH.
-func (c *Client) CompareAndPut(ctx context.Context, reference string, data map[string]any, expected int) (int, error) {
+func (c *Client) CompareAndPut(ctx context.Context, reference string, data map[string]any, expected int, force ...Harm) (int, error) {
 	if expected < 0 {
 		return 0, configError("the expected version cannot be negative")
 	}
-	return c.put(ctx, reference, data, object{"options": object{"cas": expected}})
+	return c.put(ctx, reference, data, object{"options": object{"cas": expected}}, force)
 }
 
 type writeResponse struct{ Data struct{ Version int } }
 
 func (r *writeResponse) complete() bool { return r.Data.Version > 0 }
 
-func (c *Client) put(ctx context.Context, reference string, data map[string]any, body object) (int, error) {
+func (c *Client) put(ctx context.Context, reference string, data map[string]any, body object, force []Harm) (int, error) {
 	ref, path, err := parseVaultPath(reference, "data")
 	if err != nil {
 		return 0, err
@@ -42,9 +43,14 @@ func (c *Client) put(ctx context.Context, reference string, data map[string]any,
 	if err := checkEncodable(reflect.ValueOf(data), 0); err != nil {
 		return 0, err
 	}
+	accepted, invalid := harmNames(force)
+	if invalid != nil {
+		return 0, invalid
+	}
+	header := guard(accepted, body["options"] != nil)
 	body["data"] = data
 	var response writeResponse
-	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}); err != nil {
+	if err := c.change(ctx, ref, request{path: path, body: body, header: header, result: &response}); err != nil {
 		return 0, err
 	}
 	return response.Data.Version, nil
@@ -86,8 +92,8 @@ func checkEncodable(v reflect.Value, depth int) (err *Error) {
 }
 
 // SetAlias points an alias to a version, if it now points to expected; 0 means that it does not exist yet.
-// Otherwise it fails with [ErrConflict] and the code ALIAS_CAS_MISMATCH.
-func (c *Client) SetAlias(ctx context.Context, reference, alias string, version, expected int) error {
+// Otherwise it fails with [ErrConflict] and the code ALIAS_CAS_MISMATCH. It takes force as [Client.Put] does.
+func (c *Client) SetAlias(ctx context.Context, reference, alias string, version, expected int, force ...Harm) error {
 	ref, path, err := parseVaultPath(reference, "aliases")
 	if err != nil {
 		return err
@@ -98,6 +104,13 @@ func (c *Client) SetAlias(ctx context.Context, reference, alias string, version,
 	body := object{"alias": alias, "version": version, "expected_previous_version": nil}
 	if expected > 0 {
 		body["expected_previous_version"] = expected
+	}
+	accepted, invalid := harmNames(force)
+	if invalid != nil {
+		return invalid
+	}
+	if len(accepted) > 0 {
+		body["force"] = accepted
 	}
 	return c.change(ctx, ref, request{path: path, body: body}).orNil()
 }

@@ -40,6 +40,24 @@ func TestFailedWriteKeepsTheValueForTheOutage(t *testing.T) {
 	}
 }
 
+func TestWriteAcceptsKindsOfHarmAndItsRefusalHasTheFindings(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.on(writePath, answer(409, `{"errors":["refused"],"findings":[{"kind":"in-use","variable":"A","text":"A is\nread","id":"0a"}]}`))
+		data := object{"password": password}
+		_, err := f.client.CompareAndPut(f.Context(), "secret/prod/db", data, 1, HarmDrops, HarmBreaks)
+		findings := fails(f, err, ErrConflict).Findings
+		equal(f, len(findings), 1)
+		equal(f, findings[0], Finding{Kind: HarmInUse, ID: "0a", Variable: "A", Text: "A is read"})
+		header := f.sent(writePath)[0].Header
+		equal(f, header.Get("Keyward-Guard"), "true")
+		equal(f, header.Get("Keyward-Force"), "drops,breaks")
+		equal(f, header.Get("Keyward-Stated-Version"), "true")
+
+		_, err = f.client.Put(f.Context(), "secret/prod/db", data, "")
+		fails(f, err, ErrConfiguration)
+	})
+}
+
 func TestCodeOfAnErrorCountsBeforeItsWords(t *testing.T) {
 	for _, c := range []struct {
 		code, cause, message string

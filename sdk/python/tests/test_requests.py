@@ -67,6 +67,25 @@ def test_an_unusable_answer_is_unavailable_and_not_quoted(server, connect, caplo
     assert "unexpected" not in str(raised.value)
 
 
+def test_a_write_accepts_kinds_of_harm_and_its_refusal_has_the_findings(server, connect):
+    finding = {"kind": "in-use", "variable": "A", "text": "A is\nread", "id": "0a"}
+    server.on(WRITE, (409, {"errors": ["refused"], "findings": [finding]}))
+    client = connect()
+    with pytest.raises(keyward.ConflictError) as raised:
+        client.put("secret/prod/db", {"b": VALUE}, cas=1, force=["drops", "breaks"])
+    assert raised.value.findings == (keyward.Finding("in-use", "A is read", variable="A", id="0a"),)
+    headers = server.requests(WRITE)[0].headers
+    assert [headers[f"Keyward-{name}"] for name in ("Guard", "Force", "Stated-Version")] == [
+        "true",
+        "drops,breaks",
+        "true",
+    ]
+
+    for force in ("drops", True, ["drops\r\nOther: 1"]):
+        with pytest.raises(keyward.ConfigurationError):
+            client.put("secret/prod/db", {"b": VALUE}, force=force)
+
+
 @pytest.mark.parametrize("data", [{"a": VALUE}, {"a": VALUE, "b": object()}, {"a": VALUE + "\ud800"}, VALUE], ids=repr)
 def test_a_failed_write_does_not_keep_its_data(server, connect, data):
     server.on(WRITE, (400, {"errors": ["check-and-set parameter did not match the current version"]}))

@@ -1,6 +1,7 @@
 //! The errors of the library.
 
 use keyward_api::error::Code;
+use keyward_api::outcome::Finding;
 use std::fmt;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub enum ErrorKind {
     Denied,
     /// The secret, version or key does not exist, or is no longer readable.
     NotFound,
-    /// The request expected another state.
+    /// The request expected another state, or would do harm.
     Conflict,
     /// The server refused the request for another reason.
     Invalid,
@@ -40,6 +41,7 @@ pub(crate) struct Details {
     pub(crate) hint: Option<String>,
     pub(crate) request_id: Option<String>,
     pub(crate) decision_id: Option<String>,
+    pub(crate) findings: Vec<Finding>,
     pub(crate) outcome_unknown: bool,
     pub(crate) retry_after: Option<Duration>,
 }
@@ -80,6 +82,11 @@ impl Error {
         self.0.decision_id.as_deref()
     }
 
+    /// The harm for which the server has refused a change. Other errors have none.
+    pub fn findings(&self) -> &[Finding] {
+        &self.0.findings
+    }
+
     /// Whether the operation may have taken effect although it failed.
     pub fn outcome_unknown(&self) -> bool {
         self.0.outcome_unknown
@@ -94,6 +101,7 @@ impl Error {
             hint: None,
             request_id: None,
             decision_id: None,
+            findings: Vec::new(),
             outcome_unknown: false,
             retry_after: None,
         }))

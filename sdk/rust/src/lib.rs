@@ -54,6 +54,8 @@ pub mod execute {
     };
 }
 
+pub use keyward_api::outcome::{Accepted, Finding, HarmKind};
+
 pub use self::canary::Canary;
 pub use self::client::Client;
 pub use self::clock::{Clock, SystemClock};

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_api::kv::{AliasMove, Aliases, WriteOptions};
+use keyward_api::error::GUARD_HEADER;
+use keyward_api::kv::{AliasMove, Aliases, STATED_VERSION_HEADER, WriteOptions};
+use keyward_api::outcome::{Accepted, FORCE_HEADER};
 use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
+use reqwest::header::HeaderValue;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -32,11 +35,12 @@ struct Written {
 impl Client {
     /// Writes `data`, a map or a struct, as the current version, and returns its number.
     ///
-    /// With `cas`, the write succeeds only if that version is current; 0 means that there is none.
+    /// With `cas`, the write succeeds only if that version is current; 0 means that there is none. If nothing differs, no
+    /// version is added.
     ///
     /// # Errors
-    /// [`Conflict`](ErrorKind::Conflict) with `CAS_MISMATCH` if another version is current. See
-    /// [`Error::outcome_unknown`] before you repeat a failed write.
+    /// [`Conflict`](ErrorKind::Conflict) with `CAS_MISMATCH` if another version is current, and with
+    /// [`Error::findings`] if the write would do harm. See [`Error::outcome_unknown`] before you repeat a failed write.
     pub fn put(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
         block_on(self.put_async(reference, data, cas))
     }
@@ -46,10 +50,38 @@ impl Client {
     /// # Errors
     /// As [`Client::put`].
     pub async fn put_async(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
+        self.force_put_async(reference, data, cas, &Accepted::NONE).await
+    }
+
+    /// Like [`Client::put`], and accepts the harm in `force`.
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub fn force_put(
+        &self,
+        reference: &str,
+        data: &(impl Serialize + ?Sized),
+        cas: Option<u64>,
+        force: &Accepted,
+    ) -> Result<u64> {
+        block_on(self.force_put_async(reference, data, cas, force))
+    }
+
+    /// Like [`Client::force_put`].
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub async fn force_put_async(
+        &self,
+        reference: &str,
+        data: &(impl Serialize + ?Sized),
+        cas: Option<u64>,
+        force: &Accepted,
+    ) -> Result<u64> {
         let reference = Reference::parse(reference)?;
         let write = Write { data, options: cas.is_some().then_some(WriteOptions { cas }) };
         let path = reference.vault_path("data")?;
-        let request = Request::post(&path, &write)?.with_key();
+        let request = guarded(Request::post(&path, &write)?.with_key(), cas.is_some(), force)?;
         if !request.body.as_ref().is_some_and(|body| body.starts_with(br#"{"data":{"#)) {
             return Err(Error::configuration("the data of a secret is a map or a struct"));
         }
@@ -66,7 +98,8 @@ impl Client {
     /// Points `alias` to `version` if it points to `expected` now. `None` expects that the alias does not exist.
     ///
     /// # Errors
-    /// [`Conflict`](ErrorKind::Conflict) with `ALIAS_CAS_MISMATCH` if the alias points elsewhere.
+    /// [`Conflict`](ErrorKind::Conflict) with `ALIAS_CAS_MISMATCH` if the alias points elsewhere, and with
+    /// [`Error::findings`] if a move of `current` would do harm.
     pub fn set_alias(&self, reference: &str, alias: &str, version: u64, expected: Option<u64>) -> Result<()> {
         block_on(self.set_alias_async(reference, alias, version, expected))
     }
@@ -82,9 +115,40 @@ impl Client {
         version: u64,
         expected: Option<u64>,
     ) -> Result<()> {
+        self.force_set_alias_async(reference, alias, version, expected, &Accepted::NONE).await
+    }
+
+    /// Like [`Client::set_alias`], and accepts the harm in `force`.
+    ///
+    /// # Errors
+    /// As [`Client::set_alias`].
+    pub fn force_set_alias(
+        &self,
+        reference: &str,
+        alias: &str,
+        version: u64,
+        expected: Option<u64>,
+        force: &Accepted,
+    ) -> Result<()> {
+        block_on(self.force_set_alias_async(reference, alias, version, expected, force))
+    }
+
+    /// Like [`Client::force_set_alias`].
+    ///
+    /// # Errors
+    /// As [`Client::set_alias`].
+    pub async fn force_set_alias_async(
+        &self,
+        reference: &str,
+        alias: &str,
+        version: u64,
+        expected: Option<u64>,
+        force: &Accepted,
+    ) -> Result<()> {
         let reference = Reference::parse(reference)?;
         let [mount, path] = reference.mount_and_path()?;
-        let call = MOVE_KV_ALIAS.at([&mount, &path], &AliasMove::new(alias, version, expected));
+        let body = AliasMove { force: force.clone(), ..AliasMove::new(alias, version, expected) };
+        let call = MOVE_KV_ALIAS.at([&mount, &path], &body);
         let request = Request::to_route(&call)?.with_key();
         self.check_mount(&request.path).await?;
         self.write::<Option<Data<IgnoredAny>>>(Some(reference), request).await.map(drop)
@@ -153,6 +217,20 @@ impl Client {
         };
         self.shared().runtime.change(write).await
     }
+}
+
+/// Asks the server to refuse all harm but the `accepted`. A caller who `has_stated` the version means to replace it.
+fn guarded(mut request: Request, has_stated: bool, accepted: &Accepted) -> Result<Request> {
+    request.headers.insert(GUARD_HEADER, HeaderValue::from_static(if accepted.is_all() { "false" } else { "true" }));
+    if has_stated {
+        request.headers.insert(STATED_VERSION_HEADER, HeaderValue::from_static("true"));
+    }
+    if !accepted.is_none() {
+        request
+            .headers
+            .insert(FORCE_HEADER, HeaderValue::try_from(accepted.to_string()).map_err(Error::configuration)?);
+    }
+    Ok(request)
 }
 
 impl Shared {

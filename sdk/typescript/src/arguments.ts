@@ -14,3 +14,12 @@ export function checkOptions<T extends object>(options: T, names: readonly (keyo
 export function checkFunction(value: unknown, what: string): void {
   if (typeof value !== "function") throw new ConfigurationError(`${what} must be a function`);
 }
+
+/** Returns the items of the option `force`, or nothing if it accepts no harm. */
+export function acceptedHarm(force: unknown = []): string[] | undefined {
+  const isName = (item: unknown): item is string => typeof item === "string" && /^[a-z0-9-]+$/.test(item);
+  if (!Array.isArray(force) || !force.every(isName)) {
+    throw new ConfigurationError("`force` must be an array of kinds of harm and of the ids of findings");
+  }
+  return force.length > 0 ? [...force] : undefined;
+}

@@ -1,6 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Api, type Reply, type Request, noContent } from "./api.js";
-import { checkFunction, checkOptions } from "./arguments.js";
+import { acceptedHarm, checkFunction, checkOptions } from "./arguments.js";
 import { Cache } from "./cache.js";
 import { ConfigurationError, KeywardError, NotFoundError } from "./errors.js";
 import { EventStream } from "./events.js";
@@ -30,11 +30,15 @@ export type JsonValue =
 export interface PutOptions extends CallOptions {
   /** Writes only if this is the current version; 0 if there must be none. */
   cas?: number | undefined;
+  /** The harm to accept: kinds, such as `drops`, and the ids of single findings. */
+  force?: readonly string[] | undefined;
 }
 
 export interface AliasOptions extends CallOptions {
   /** The version that the alias points to now, or null if it does not exist. */
   expected: number | null;
+  /** The harm to accept: kinds, such as `drops`, and the ids of single findings. */
+  force?: readonly string[] | undefined;
 }
 
 /** `none` means that the secret has no canary. */
@@ -136,9 +140,12 @@ export class Client implements AsyncDisposable {
     };
   }
 
-  /** Writes a version with exactly these keys, and returns its number. A failed `cas` is a `ConflictError`. */
+  /**
+   * Writes a version with exactly these keys, and returns its number. If nothing differs, no version is added.
+   * A failed `cas` is a `ConflictError`, and so is harm that `force` does not accept, which has `findings`.
+   */
   put(reference: string, data: Readonly<Record<string, JsonValue>>, options: PutOptions = {}): Promise<number> {
-    return this.#call(options, ["cas"], () => {
+    return this.#call(options, ["cas", "force"], () => {
       const secret = parseReference(reference);
       const { cas, signal } = options;
       // A key without a value would silently be missing from the new version.
@@ -146,17 +153,21 @@ export class Client implements AsyncDisposable {
         throw new ConfigurationError("the data must be an object whose keys all have a value");
       }
       const body = { data, options: cas === undefined ? undefined : { cas } };
+      const headers: Record<string, string> = { "keyward-guard": "true" };
+      const force = acceptedHarm(options.force);
+      if (force) headers["keyward-force"] = force.join(",");
+      if (cas !== undefined) headers["keyward-stated-version"] = "true";
       const conceal = Object.values(data).filter((value) => typeof value === "string");
       const decode = ({ json }: Reply) => asCount(asObject(json.data).version);
-      return this.#change(secret, { path: vaultPath(secret, "data"), body, conceal, signal, decode });
+      return this.#change(secret, { path: vaultPath(secret, "data"), body, headers, conceal, signal, decode });
     });
   }
 
   /** Points an alias to a version. If it does not point to `expected`, this is a `ConflictError`. */
   setAlias(reference: string, alias: string, version: number, options: AliasOptions): Promise<void> {
-    return this.#call(options, ["expected"], async () => {
+    return this.#call(options, ["expected", "force"], async () => {
       const secret = parseReference(reference);
-      const body = { alias, version, expected_previous_version: options.expected };
+      const body = { alias, version, expected_previous_version: options.expected, force: acceptedHarm(options.force) };
       await this.#change(secret, {
         path: vaultPath(secret, "aliases"),
         body,

@@ -2,6 +2,22 @@
 export type ErrorKind =
   "configuration" | "unavailable" | "unauthenticated" | "denied" | "not_found" | "conflict" | "invalid";
 
+/** One harm for which the server has refused a change. It holds no value. */
+export interface Finding {
+  /** `drops`, `erases`, `in-use`, `exposes` or `breaks`. In `force`, it accepts all findings of this kind. */
+  readonly kind: string;
+  /** What would be lost. */
+  readonly text: string;
+  /** The safe way. */
+  readonly remedy: string | undefined;
+  /** The secret's path with its mount. */
+  readonly secret: string | undefined;
+  /** The variable, if the caller may know its name. */
+  readonly variable: string | undefined;
+  /** In `force`, it accepts just this finding. */
+  readonly id: string;
+}
+
 /** The details that the server gave with an error. */
 export interface ErrorDetails {
   status?: number | undefined;
@@ -9,6 +25,7 @@ export interface ErrorDetails {
   hint?: string | undefined;
   requestId?: string | undefined;
   decisionId?: string | undefined;
+  findings?: readonly Finding[] | undefined;
   outcomeUnknown?: boolean | undefined;
 }
 
@@ -25,6 +42,8 @@ export abstract class KeywardError extends Error {
   readonly requestId: string | undefined;
   /** The id that `keyward authz explain` takes. */
   readonly decisionId: string | undefined;
+  /** The harm for which the server has refused a change. */
+  readonly findings: readonly Finding[];
   /** The request may have taken effect although the call failed. */
   readonly outcomeUnknown: boolean;
 
@@ -35,6 +54,7 @@ export abstract class KeywardError extends Error {
     this.hint = details.hint;
     this.requestId = details.requestId;
     this.decisionId = details.decisionId;
+    this.findings = details.findings ?? [];
     this.outcomeUnknown = details.outcomeUnknown ?? false;
   }
 }
@@ -69,7 +89,7 @@ export class NotFoundError extends KeywardError {
   readonly kind = "not_found";
 }
 
-/** The server's state is not the expected one. */
+/** The server's state is not the expected one, or the change would do harm. */
 export class ConflictError extends KeywardError {
   override readonly name = "ConflictError";
   readonly kind = "conflict";

@@ -7,7 +7,7 @@ import {
   UnauthenticatedError,
   UnavailableError,
 } from "./errors.js";
-import { asString, parseObject } from "./json.js";
+import { asString, isObject, parseObject } from "./json.js";
 import type { HttpResponse, NoResponse } from "./transport.js";
 
 /** The facts about a failed attempt that decide whether it is repeated. */
@@ -104,10 +104,20 @@ function documented(
   const code = name(document.code) ?? codes.code;
   const hint = printable(document.hint ?? headers["keyward-hint"]);
   const message = `${printable(text) ?? "the server refused the request"} (${[status, code].join(" ").trim()})`;
+  const listed: unknown[] = Array.isArray(document.findings) ? document.findings : [];
+  const findings = listed.filter(isObject).map((each) => ({
+    kind: name(each.kind) ?? "other",
+    text: printable(each.text) ?? "",
+    remedy: printable(each.remedy),
+    secret: asString(each.secret),
+    variable: asString(each.variable),
+    id: name(each.id) ?? "",
+  }));
   const error = new (errorClass(status, code))(hint ? `${message}; ${hint}` : message, {
     status,
     code,
     hint,
+    findings,
     requestId: name(document.request_id),
     decisionId: name(document.decision_id ?? headers["keyward-decision"]),
   });

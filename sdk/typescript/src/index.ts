@@ -5,6 +5,7 @@ export {
   DeniedError,
   type ErrorDetails,
   type ErrorKind,
+  type Finding,
   InvalidError,
   KeywardError,
   NotFoundError,

@@ -53,6 +53,23 @@ for (const [name, route] of Object.entries(malformed)) {
   });
 }
 
+test("a write accepts kinds of harm, and its refusal has the findings", async (t) => {
+  const { server, client } = await setUp(t);
+  let sent: unknown[] = [];
+  server.routes.set("secret/data/prod/db", (exchange) => {
+    sent = ["guard", "force", "stated-version"].map((name) => exchange.headers[`keyward-${name}`]);
+    const finding = { kind: "in-use", variable: "A", text: "A is\nread", id: "0a" };
+    exchange.send(409, { errors: ["refused"], findings: [finding] });
+  });
+  const error = await failure(client.put("secret/prod/db", { b: "1" }, { cas: 1, force: ["drops", "breaks"] }));
+  assert.equal(error.kind, "conflict");
+  assert.deepEqual(error.findings, [
+    { kind: "in-use", text: "A is read", remedy: undefined, secret: undefined, variable: "A", id: "0a" },
+  ]);
+  assert.deepEqual(sent, ["true", "drops,breaks", "true"]);
+  assert.equal((await failure(client.put("secret/prod/db", {}, { force: [""] }))).kind, "configuration");
+});
+
 test("the timeout covers a body that trickles", async (t) => {
   const { server, client } = await setUp(t, { timeoutSeconds: 0.2 });
   server.routes.set("secrets/read", ({ response }) => {

@@ -103,6 +103,23 @@ fn rows(worker: &Worker) -> u64 {
 }
 
 #[test]
+fn an_early_completion_lists_all_its_harm_and_accepts_only_what_is_named() {
+    with_secret(async |root, _| {
+        let web = root.token("web", &[("data/app", "read")]).await;
+        root.start(json!({ "canary": { "min_seconds": 600 }, "overlap_seconds": 1200 })).await;
+        root.step("promote", json!({})).await;
+        assert_eq!(Caller(root.0, &web).read("?alias=previous").await["key"], "old-value");
+        let complete = async |force: Value| root.step("complete", json!({ "force": force, "reason": "test" })).await;
+
+        let refused = complete(json!(["drops"])).await;
+        let findings = refused["findings"].as_array().unwrap();
+        assert!(findings.len() == 2 && findings.iter().all(|finding| finding["kind"] == "in-use"), "{refused}");
+        assert_eq!(complete(json!([findings[0]["id"]])).await["findings"][0]["id"], findings[1]["id"]);
+        assert_eq!(complete(json!([findings[0]["id"], findings[1]["id"]])).await["state"], "completed");
+    });
+}
+
+#[test]
 fn a_rotation_waits_for_the_readers_of_the_old_version_and_is_audited() {
     with_secret(async |root, clock| {
         let web = root.token("web", &[("data/app", "read")]).await;
@@ -117,12 +134,7 @@ fn a_rotation_waits_for_the_readers_of_the_old_version_and_is_audited() {
         let promoted = root.step("promote", json!({})).await;
         assert_eq!(promoted["warnings"], json!(["promoted 600 s before the end of the canary"]));
         assert_eq!(web.read("").await, new);
-        let refused = root.step("complete", json!({})).await;
-        assert_eq!(refused["code"], "ROTATION_STATE_CONFLICT");
-        let findings = refused["findings"].as_array().unwrap();
-        assert!(findings.len() == 2 && findings.iter().all(|finding| finding["kind"] == "in-use"), "{refused}");
-        let again = root.step("complete", json!({ "force": [findings[0]["id"]], "reason": "test" })).await;
-        assert_eq!(again["findings"], json!([findings[1]]), "the end of the overlap accepts no reader");
+        assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
         clock.advance(1160);
         assert_eq!(web.read("?alias=previous").await["key"], "old-value");
         assert_eq!(turn(root.0).await, 0);

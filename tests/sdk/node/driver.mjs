@@ -84,8 +84,9 @@ const operations = {
     if (!providers.has(ref)) providers.set(ref, client.credentials(ref));
     return plain(await providers.get(ref)());
   },
-  put: ({ ref, data, cas }) => client.put(ref, data, { cas: cas ?? undefined }),
-  set_alias: ({ ref, alias, version, expected = null }) => client.setAlias(ref, alias, version, { expected }),
+  put: ({ ref, data, cas, force }) => client.put(ref, data, { cas: cas ?? undefined, force }),
+  set_alias: ({ ref, alias, version, expected = null, force }) =>
+    client.setAlias(ref, alias, version, { expected, force }),
   aliases: ({ ref }) => client.aliases(ref),
   async grant({ name, ref, action, purpose, ttl_seconds, max_uses }) {
     const grant = await client.grant(ref, { action, purpose, ttlSeconds: ttl_seconds, maxUses: max_uses });
@@ -130,7 +131,8 @@ async function answer(request) {
   } catch (error) {
     if (!(error instanceof KeywardError)) throw error;
     const { kind, code = null, status = null, hint = null, outcomeUnknown } = error;
-    return { error: { kind, code, status, hint, outcome_unknown: outcomeUnknown, text: printed(error) } };
+    const findings = error.findings.map(({ kind, variable = null, id }) => ({ kind, variable, id }));
+    return { error: { kind, code, status, hint, findings, outcome_unknown: outcomeUnknown, text: printed(error) } };
   }
 }
 

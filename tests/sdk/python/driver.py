@@ -41,6 +41,7 @@ def described_error(error):
         "code": error.code,
         "status": error.status,
         "hint": error.hint,
+        "findings": [{"kind": each.kind, "variable": each.variable, "id": each.id} for each in error.findings],
         "outcome_unknown": error.outcome_unknown,
         "text": "\n".join([printed(error), *traceback.format_exception(error), *causes, *variables]),
     }
@@ -122,11 +123,11 @@ class Driver:
             self.pools[ref] = self.client.credentials(ref)
         return account(await resolve(self.pools[ref]()))
 
-    async def put(self, ref, data, cas=None):
-        return await resolve(self.client.put(ref, data, cas=cas))
+    async def put(self, ref, data, cas=None, force=()):
+        return await resolve(self.client.put(ref, data, cas=cas, force=force))
 
-    async def set_alias(self, ref, alias, version, expected=None):
-        await resolve(self.client.set_alias(ref, alias, version, expected=expected))
+    async def set_alias(self, ref, alias, version, expected=None, force=()):
+        await resolve(self.client.set_alias(ref, alias, version, expected=expected, force=force))
 
     async def aliases(self, ref):
         return await resolve(self.client.aliases(ref))

@@ -5,8 +5,8 @@ use std::sync::{Arc, Barrier, Mutex};
 use std::time::{Duration, SystemTime};
 
 use keyward_client::{
-    Canary, Client, Clock, CredentialSource, Credentials, Error, Grant, GrantAction, GrantOptions, Lease, Result,
-    Secret, SystemClock, Watch,
+    Accepted, Canary, Client, Clock, CredentialSource, Credentials, Error, Grant, GrantAction, GrantOptions, Lease,
+    Result, Secret, SystemClock, Watch,
 };
 use serde_json::{Value, json};
 
@@ -121,10 +121,12 @@ impl State {
                 let source = self.sources.entry(reference().to_owned()).or_insert(client.credentials(reference())?);
                 describe_credentials(&source.get()?)
             }
-            "put" => json!(client.put(reference(), &request["data"], request["cas"].as_u64())?),
+            "put" => {
+                json!(client.force_put(reference(), &request["data"], request["cas"].as_u64(), &force(request))?)
+            }
             "set_alias" => {
                 let (version, expected) = (request["version"].as_u64().unwrap(), request["expected"].as_u64());
-                client.set_alias(reference(), text(request, "alias"), version, expected)?;
+                client.force_set_alias(reference(), text(request, "alias"), version, expected, &force(request))?;
                 Value::Null
             }
             "aliases" => json!(client.aliases(reference())?),
@@ -223,12 +225,18 @@ fn describe_credentials(credentials: &Credentials) -> Value {
     json!({ "username": credentials.username(), "password": credentials.password() })
 }
 
+fn force(request: &Value) -> Accepted {
+    request.get("force").map(|list| serde_json::from_value(list.clone()).unwrap()).unwrap_or_default()
+}
+
 fn describe_error(error: &Error) -> Value {
+    let findings = error.findings().iter().map(|it| json!({ "kind": it.kind, "variable": it.variable, "id": it.id }));
     json!({
         "kind": error.kind().to_string(),
         "code": error.code(),
         "status": error.status(),
         "hint": error.hint(),
+        "findings": findings.collect::<Vec<_>>(),
         "outcome_unknown": error.outcome_unknown(),
         "text": format!("{error} {} {:?}", printed(error), std::error::Error::source(error)),
     })

@@ -36,7 +36,7 @@ pub(crate) const OPERATIONS: &[Scenario] = group! {
     settings: [first_use, refused_settings, tls],
     variables: [variables],
     logins: [token_file, approle, namespace, jwt_and_kubernetes, refused_login, given_token_renewal, renewal_and_new_login],
-    secrets: [values, errors, versions_and_aliases, writes, version_1_mount, lost_write, closed_client],
+    secrets: [values, errors, versions_and_aliases, writes, harm, version_1_mount, lost_write, closed_client],
     grants: [grants, execute],
     binding: [bound_login, bound_token_with_key_file, unneeded_key_variable, stored_bound_login],
     rotations: [canary, reports, idle_holder, account_asked_for_once, verifier, any_mount],

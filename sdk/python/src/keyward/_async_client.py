@@ -3,7 +3,7 @@
 import asyncio
 import concurrent.futures
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Literal, final
 
 from ._base import BaseClient, BaseGrant, BaseLease, Watch, has_passed, issued, log_failed_probe
@@ -106,15 +106,23 @@ class AsyncClient(BaseClient):
 
         return current
 
-    async def put(self, reference: str, data: Mapping[str, object], *, cas: int | None = None) -> int:
-        """Writes a version and returns its number. `cas` is the expected current version, or 0 for none."""
+    async def put(
+        self, reference: str, data: Mapping[str, object], *, cas: int | None = None, force: Sequence[str] = ()
+    ) -> int:
+        """Writes a version and returns its number. `cas` is the expected current version, or 0 for none.
+
+        If nothing differs, no version is added. Harm whose kind or id is not in `force` raises a `ConflictError` with
+        `findings`.
+        """
         hidden = Hidden(data)
         del data  # Error trackers record the variables of this frame.
-        return await run_async(self._put(reference, hidden, cas))
+        return await run_async(self._put(reference, hidden, cas, force))
 
-    async def set_alias(self, reference: str, alias: str, version: int, *, expected: int | None) -> None:
+    async def set_alias(
+        self, reference: str, alias: str, version: int, *, expected: int | None, force: Sequence[str] = ()
+    ) -> None:
         """Points an alias to a version, if it now points to `expected`; None means that it does not exist."""
-        await run_async(self._set_alias(reference, alias, version, expected))
+        await run_async(self._set_alias(reference, alias, version, expected, force))
 
     async def aliases(self, reference: str) -> dict[str, int]:
         """Returns the version of each alias."""

@@ -144,13 +144,17 @@ class BaseClient(Opaque):
         _in_use[watcher] = self
         return Watch(self, watcher)
 
-    def _put(self, reference: str, data: Hidden[Mapping[str, object]], cas: int | None) -> Steps[int]:
+    def _put(
+        self, reference: str, data: Hidden[Mapping[str, object]], cas: int | None, force: Sequence[str]
+    ) -> Steps[int]:
         parsed = _reference.parse(reference)
-        return self._core().change(parsed, lambda: _messages.put(parsed, data, cas))
+        return self._core().change(parsed, lambda: _messages.put(parsed, data, cas, force))
 
-    def _set_alias(self, reference: str, alias: str, version: int, expected: int | None) -> Steps[None]:
+    def _set_alias(
+        self, reference: str, alias: str, version: int, expected: int | None, force: Sequence[str]
+    ) -> Steps[None]:
         parsed = _reference.parse(reference)
-        return self._core().change(parsed, lambda: _messages.set_alias(parsed, alias, version, expected))
+        return self._core().change(parsed, lambda: _messages.set_alias(parsed, alias, version, expected, force))
 
     def _aliases(self, reference: str) -> Steps[dict[str, int]]:
         return self._core().aliases(_reference.parse(reference))

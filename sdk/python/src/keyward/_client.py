@@ -1,7 +1,7 @@
 """The blocking interface."""
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, final
 
 from ._base import BaseClient, BaseGrant, BaseLease, Watch, has_passed, issued, log_failed_probe
@@ -88,15 +88,23 @@ class Client(BaseClient):
 
         return current
 
-    def put(self, reference: str, data: Mapping[str, object], *, cas: int | None = None) -> int:
-        """Writes a version and returns its number. `cas` is the expected current version, or 0 for none."""
+    def put(
+        self, reference: str, data: Mapping[str, object], *, cas: int | None = None, force: Sequence[str] = ()
+    ) -> int:
+        """Writes a version and returns its number. `cas` is the expected current version, or 0 for none.
+
+        If nothing differs, no version is added. Harm whose kind or id is not in `force` raises a `ConflictError` with
+        `findings`.
+        """
         hidden = Hidden(data)
         del data  # Error trackers record the variables of this frame.
-        return run(self._put(reference, hidden, cas))
+        return run(self._put(reference, hidden, cas, force))
 
-    def set_alias(self, reference: str, alias: str, version: int, *, expected: int | None) -> None:
+    def set_alias(
+        self, reference: str, alias: str, version: int, *, expected: int | None, force: Sequence[str] = ()
+    ) -> None:
         """Points an alias to a version, if it now points to `expected`; None means that it does not exist."""
-        run(self._set_alias(reference, alias, version, expected))
+        run(self._set_alias(reference, alias, version, expected, force))
 
     def aliases(self, reference: str) -> dict[str, int]:
         """Returns the version of each alias."""

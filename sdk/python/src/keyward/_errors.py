@@ -2,9 +2,31 @@
 
 import copy
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 Kind = Literal["configuration", "unavailable", "unauthenticated", "denied", "not_found", "conflict", "invalid"]
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One harm for which the server has refused a change. It holds no value.
+
+    Attributes:
+        kind: `drops`, `erases`, `in-use`, `exposes` or `breaks`. In `force`, it accepts all findings of this kind.
+        text: What would be lost.
+        remedy: The safe way.
+        secret: The secret's path with its mount.
+        variable: The variable, if the caller may know its name.
+        id: In `force`, it accepts just this finding.
+    """
+
+    kind: str
+    text: str
+    remedy: str | None = None
+    secret: str | None = None
+    variable: str | None = None
+    id: str | None = None
 
 
 class KeywardError(Exception):
@@ -17,6 +39,7 @@ class KeywardError(Exception):
         hint: The server's advice.
         request_id: The id of the audit record.
         decision_id: The id that `keyward authz explain` takes.
+        findings: The harm for which the server has refused a change.
         retry_after: The seconds that the server asked to wait.
         outcome_unknown: True if the request may have taken effect.
     """
@@ -32,6 +55,7 @@ class KeywardError(Exception):
         hint: str | None = None,
         request_id: str | None = None,
         decision_id: str | None = None,
+        findings: tuple[Finding, ...] = (),
         retry_after: float | None = None,
         outcome_unknown: bool = False,
     ) -> None:
@@ -41,6 +65,7 @@ class KeywardError(Exception):
         self.hint = hint
         self.request_id = request_id
         self.decision_id = decision_id
+        self.findings = findings
         self.retry_after = retry_after
         self.outcome_unknown = outcome_unknown
 
@@ -81,7 +106,7 @@ class NotFoundError(KeywardError):
 
 
 class ConflictError(KeywardError):
-    """The state on the server is not the expected one."""
+    """The state on the server is not the expected one, or the change would do harm."""
 
     kind = "conflict"
 

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -100,6 +100,13 @@ def _number(name: str, value: int | None) -> int | None:
     return value
 
 
+def _accepted(force: Sequence[str]) -> list[str]:
+    names = list(force) if isinstance(force, Sequence) and not isinstance(force, str) else None
+    if names is None or not all(isinstance(name, str) and re.fullmatch("[a-z0-9-]+", name) for name in names):
+        raise ConfigurationError("force is a list of kinds of harm and of the ids of findings")
+    return names
+
+
 def read(reference: Reference, purpose: str | None) -> Request[Read]:
     def parse(body: bytes) -> Read:
         document = _json.parse(body)
@@ -119,7 +126,9 @@ def is_kv2(mount: str) -> Request[bool]:
     return Request(f"cannot look up the mount {mount}", "GET", f"sys/internal/ui/mounts/{mount}", parse)
 
 
-def put(reference: Reference, data: Hidden[Mapping[str, object]], cas: int | None) -> Request[int]:
+def put(
+    reference: Reference, data: Hidden[Mapping[str, object]], cas: int | None, force: Sequence[str]
+) -> Request[int]:
     def parse(body: bytes) -> int:
         return _json.required(_json.whole_number(_json.parse(body)["data"]["version"]))
 
@@ -128,13 +137,20 @@ def put(reference: Reference, data: Hidden[Mapping[str, object]], cas: int | Non
     options = None if _number("cas", cas) is None else {"cas": cas}
     body = _json.encode(_json.without_none(data=data.reveal(), options=options))
     action, path = f"cannot write {reference.uri}", reference.vault_path("data")
-    return Request(action, "POST", path, parse, body, Repeat.WITH_KEY, changes=reference.location)
+    headers = {"Keyward-Guard": "true"}
+    if accepted := _accepted(force):
+        headers["Keyward-Force"] = ",".join(accepted)
+    if cas is not None:
+        headers["Keyward-Stated-Version"] = "true"
+    return Request(action, "POST", path, parse, body, Repeat.WITH_KEY, headers, changes=reference.location)
 
 
-def set_alias(reference: Reference, alias: str, version: int, expected: int | None) -> Request[None]:
+def set_alias(
+    reference: Reference, alias: str, version: int, expected: int | None, force: Sequence[str]
+) -> Request[None]:
     members = {"version": _number("version", version), "expected_previous_version": _number("expected", expected)}
-    action, body = f"cannot move an alias of {reference.uri}", _json.encode({"alias": alias, **members})
-    path = reference.vault_path("aliases")
+    body = _json.encode({"alias": alias, **members, **_json.without_none(force=_accepted(force) or None)})
+    action, path = f"cannot move an alias of {reference.uri}", reference.vault_path("aliases")
     return Request(action, "POST", path, _acknowledged, body, Repeat.WITH_KEY, changes=reference.location)
 
 

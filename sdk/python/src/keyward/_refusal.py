@@ -7,6 +7,7 @@ from . import _json
 from ._errors import (
     ConflictError,
     DeniedError,
+    Finding,
     InvalidError,
     KeywardError,
     NotFoundError,
@@ -82,7 +83,22 @@ class Refusal:
             hint=hint,
             request_id=member("request_id", "X-Request-Id"),
             decision_id=member("decision_id", "Keyward-Decision"),
+            findings=self._findings(document.get("findings")),
             retry_after=_retry_after(response),
+        )
+
+    def _findings(self, listed: object) -> tuple[Finding, ...]:
+        return tuple(
+            Finding(
+                kind=_json.string(each.get("kind")) or "other",
+                text=self._clean(each.get("text")) or "",
+                remedy=self._clean(each.get("remedy")),
+                secret=_json.string(each.get("secret")),
+                variable=_json.string(each.get("variable")),
+                id=_json.string(each.get("id")),
+            )
+            for each in (listed if isinstance(listed, list) else ())
+            if isinstance(each, dict)
         )
 
     def _clean(self, value: object) -> str | None:

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::server::{Pending, REFERENCE, Server, get, spawn};
 use crate::execute::{Call, Execute, HttpCall, Slot};
 use crate::transport::RESPONSE_BYTES_MAX;
-use crate::{Client, ErrorKind, GrantOptions, Result};
+use crate::{Accepted, Client, ErrorKind, GrantOptions, HarmKind, Result};
 
 fn put(client: &Client) -> std::thread::JoinHandle<Result<u64>> {
     spawn(client, |client| client.put("secret/app/db", &json!({ "password": "hunter2" }), Some(1)))
@@ -146,6 +146,23 @@ fn a_write_is_sent_only_if_its_mount_may_be_of_version_2() {
         server.expect("old/data/app").respond(&json!({ "data": { "version": version } }));
         assert_eq!(writer.join().unwrap().unwrap(), version);
     }
+}
+
+#[test]
+fn a_write_accepts_kinds_of_harm_and_its_refusal_has_all_findings() {
+    let server = Server::start();
+    let force = Accepted::kinds([HarmKind::Drops]);
+    let writer =
+        spawn(&server.client(), move |client| client.force_put("secret/app/db", &json!({ "a": 1 }), Some(1), &force));
+    let request = server.expect("secret/data/app/db");
+    let sent = ["keyward-guard", "keyward-force", "keyward-stated-version"].map(|name| request.header(name));
+    assert_eq!(sent, [Some("true"), Some("drops"), Some("true")]);
+
+    let findings = vec![json!({ "kind": "in-use", "variable": "B", "text": "a program reads it ".repeat(5) }); 1000];
+    request.respond_text(409, &json!({ "errors": ["it is in use"], "findings": findings }).to_string());
+    let error = writer.join().unwrap().unwrap_err();
+    assert_eq!((error.kind(), error.findings().len()), (ErrorKind::Conflict, 1000));
+    assert_eq!((error.findings()[0].kind, error.findings()[0].variable.as_deref()), (HarmKind::InUse, Some("B")));
 }
 
 #[test]

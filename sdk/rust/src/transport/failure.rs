@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyward_api::error::{Code, Codes};
+use keyward_api::error::{Code, Codes, findings};
 use keyward_model::text::printable;
 use keyward_sdk::{Authority, Fault, Unreachable, diagnose};
 use reqwest::Response;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::node::Node;
 use crate::{Error, ErrorKind};
 
-/// A longer body is not taken for an error document.
+/// A longer body is not taken for an error document, except in a conflict, which may have a finding for each variable.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const RETRY_AFTER_S_MAX: u64 = 3600;
 
@@ -47,8 +47,9 @@ struct Document {
 }
 
 impl Document {
-    fn parse(body: &[u8]) -> Option<Self> {
-        let is_object = body.len() <= DOCUMENT_BYTES_MAX && body.trim_ascii_start().starts_with(b"{");
+    fn parse(status: u16, body: &[u8]) -> Option<Self> {
+        let is_object =
+            (status == 409 || body.len() <= DOCUMENT_BYTES_MAX) && body.trim_ascii_start().starts_with(b"{");
         let document: Self = is_object.then(|| serde_json::from_slice(body))?.ok()?;
         let is_vault = document.errors.as_ref().is_some_and(|errors| errors.iter().all(Value::is_string));
         (is_vault || (document.code.is_some() && document.title.is_some())).then_some(document)
@@ -95,14 +96,17 @@ impl Failure {
     pub(super) fn of_response(node: &Node, response: &Response, body: &[u8]) -> Self {
         let status = response.status().as_u16();
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        let mut failure = match Document::parse(body).filter(|_| status >= 300) {
+        let mut failure = match Document::parse(status, body).filter(|_| status >= 300) {
             Some(mut document) => {
-                let mut codes =
-                    Codes::read(status, response.headers(), &serde_json::from_slice(body).unwrap_or_default());
+                let json: Value = serde_json::from_slice(body).unwrap_or_default();
+                let mut codes = Codes::read(status, response.headers(), &json);
                 codes.code = document.code.take().or(codes.code);
                 document.hint = document.hint.or_else(|| header("keyward-hint"));
                 document.decision_id = document.decision_id.or_else(|| header("keyward-decision"));
-                Self::of_document(node, status, document, codes)
+                let found = findings(&codes, &json);
+                let mut refused = Self::of_document(node, status, document, codes);
+                refused.error.0.findings = found;
+                refused
             }
             None => {
                 let text = format!("{} responded {status} with a body that is not the expected JSON", node.address);

@@ -121,3 +121,21 @@ fn bad_list_flags_are_refused() {
     }
     assert_eq!(head("GET", "/v1/a?list=false").unwrap().query, "list=false");
 }
+
+#[test]
+fn only_a_guarded_request_limits_the_harm_and_a_misspelt_kind_is_refused() {
+    let accepted = |fields: &[(&'static str, &'static str)]| {
+        let headers =
+            fields.iter().map(|&(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
+        let source = IpAddr::from([127, 0, 0, 1]);
+        let request =
+            head("POST", "/v1/a").unwrap().with_body(Id::ZERO, Timestamp(0), headers.collect(), Bytes::new(), source);
+        request.map(|request| request.accepted().to_string()).map_err(|refusal| refusal.parts().status)
+    };
+    let guard = (keyward_api::error::GUARD_HEADER, "true");
+
+    assert_eq!(accepted(&[]), Ok("true".to_owned()));
+    assert_eq!(accepted(&[guard]), Ok("false".to_owned()));
+    assert_eq!(accepted(&[guard, (FORCE_HEADER, "in-use"), (FORCE_HEADER, "drops")]), Ok("drops,in-use".to_owned()));
+    assert_eq!(accepted(&[guard, (FORCE_HEADER, "drop")]), Err(400));
+}

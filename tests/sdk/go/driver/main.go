@@ -28,6 +28,7 @@ type request struct {
 	Monotonic, Wall                             float64
 	Data                                        object
 	CAS                                         *int
+	Force                                       []keyward.Harm
 	Pass                                        bool
 	Grants                                      map[string]string
 
@@ -125,11 +126,11 @@ func (d *driver) handle(ctx context.Context, r request) (any, error) {
 		return describeAccount(d.pools[r.Ref](ctx))
 	case "put":
 		if r.CAS != nil {
-			return d.client.CompareAndPut(ctx, r.Ref, r.Data, *r.CAS)
+			return d.client.CompareAndPut(ctx, r.Ref, r.Data, *r.CAS, r.Force...)
 		}
-		return d.client.Put(ctx, r.Ref, r.Data)
+		return d.client.Put(ctx, r.Ref, r.Data, r.Force...)
 	case "set_alias":
-		return nil, d.client.SetAlias(ctx, r.Ref, r.Alias, r.Version, r.Expected)
+		return nil, d.client.SetAlias(ctx, r.Ref, r.Alias, r.Version, r.Expected, r.Force...)
 	case "aliases":
 		return d.client.Aliases(ctx, r.Ref)
 	case "grant":
@@ -295,9 +296,13 @@ func describeError(err error) object {
 	for cause := error(e); cause != nil; cause = errors.Unwrap(cause) {
 		text.WriteString(printed(cause))
 	}
+	findings := []object{}
+	for _, found := range e.Findings {
+		findings = append(findings, object{"kind": found.Kind, "variable": orNull(found.Variable), "id": found.ID})
+	}
 	return object{
 		"kind": string(e.Kind), "code": orNull(e.Code), "status": orNull(e.Status), "hint": orNull(e.Hint),
-		"outcome_unknown": e.OutcomeUnknown, "text": text.String(),
+		"findings": findings, "outcome_unknown": e.OutcomeUnknown, "text": text.String(),
 	}
 }
 

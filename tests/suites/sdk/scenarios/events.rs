@@ -27,7 +27,7 @@ pub(super) fn disabled_version(world: &mut World) {
 pub(super) fn moved_alias(world: &mut World) {
     let (mut app, db) = world.warm_app(impatient());
     let (secret, pinned) = (world.native_path("db"), format!("{db}?version=1"));
-    world.post(&format!("{secret}/versions"), &json!({ "value": "pending", "status": "PENDING" }));
+    world.post(&format!("{secret}/versions"), &json!({ "value": { "password": "pending" }, "status": "PENDING" }));
     world.await_events(&mut app);
     app.await_version(&db, 1);
     app.await_version(&pinned, 1);

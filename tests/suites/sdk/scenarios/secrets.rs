@@ -76,6 +76,25 @@ pub(super) fn writes(world: &mut World) {
     assert_eq!(app.ok("put", json!({ "ref": db, "data": { "password": value(3) } })), 3);
 }
 
+pub(super) fn harm(world: &mut World) {
+    let env = world.write_data("env", &json!({ "A": value(1), "B": value(2), "C": value(3) }));
+    let mut app = world.app(patient());
+    let put = |force: Value| json!({ "ref": env, "data": { "A": value(1) }, "force": force });
+
+    let refused = app.fails("conflict", "put", put(json!(["erases"])));
+    assert_eq!(refused["code"], "NEEDS_FORCE");
+    let findings = refused["findings"].as_array().unwrap();
+    let shown: Vec<_> = findings.iter().map(|it| format!("{} {}", text(&it["kind"]), text(&it["variable"]))).collect();
+    assert_eq!(shown, ["drops B", "drops C"]);
+    assert_eq!(app.fails("conflict", "put", put(json!([findings[0]["id"]])))["findings"], json!([findings[1]]));
+    assert_eq!(app.ok("put", put(json!(["drops"]))), 2);
+    assert_eq!(app.ok("put", put(json!([]))), 2, "an equal write adds no version");
+
+    // A stated version names every value that it replaces.
+    assert_eq!(app.ok("put", json!({ "ref": env, "data": { "D": value(4) }, "cas": 2 })), 3);
+    app.ok("set_alias", json!({ "ref": env, "alias": "current", "version": 2, "expected": 3, "force": ["drops"] }));
+}
+
 /// Such a mount would store a write to `data/` or `aliases/` as another secret, and report success.
 pub(super) fn version_1_mount(world: &mut World) {
     world.post("sys/mounts/old", &json!({ "type": "kv", "options": { "version": "1" } }));
@@ -89,16 +108,16 @@ pub(super) fn version_1_mount(world: &mut World) {
 }
 
 pub(super) fn lost_write(world: &mut World) {
-    let put = json!({ "ref": world.reference("db"), "data": { "password": value(2) } });
+    let put = |version: u64| json!({ "ref": world.reference("db"), "data": { "password": value(version) } });
     let current = || world.get(&world.path("metadata", "db"))["data"]["current_version"].take();
     world.proxy.once("secret/data/", Fault::LoseResponse);
-    assert_eq!(world.app(patient()).ok("put", put.clone()), 2);
+    assert_eq!(world.app(patient()).ok("put", put(2)), 2);
     assert!(world.proxy.seen("secret/data/").len() >= 2 && current() == 2);
 
     let mut app = world.app(impatient());
     eventually("the client knows the mount", || app.call("aliases", json!({ "ref": world.reference("db") })).ok());
     world.proxy.always("secret/data/", Fault::LoseResponse);
-    assert_eq!(app.fails("unavailable", "put", put)["outcome_unknown"], true);
+    assert_eq!(app.fails("unavailable", "put", put(3))["outcome_unknown"], true);
     assert_eq!(eventually("the write takes effect", || Some(current()).filter(|version| *version != 2)), 3);
 }
 
