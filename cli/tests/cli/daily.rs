@@ -60,7 +60,6 @@ fn a_wrong_name_gets_its_cause_and_no_advice_about_access() {
         ("kv delete PROT", 2, "did you mean `PORT`?"),
         ("kv get secret", 1, "is a mount"),
         ("kv delete secret", 1, "is a mount"),
-        ("unset PROT", 1, "there is no stored variable `PROT`"),
         ("undo PORT", 2, "`keyward unset`"),
         ("history PROT", 2, "no change of secret/dev/shop#PROT"),
         ("destroy secret/dev/shop", 1, "is no variable"),
@@ -157,15 +156,15 @@ fn the_first_secret_of_a_project_needs_no_flag() {
 }
 
 #[test]
-fn unset_refuses_a_missing_variable_also_if_it_cannot_list_the_names_first() {
+fn unset_names_a_missing_variable_also_if_it_cannot_list_the_names_first() {
     let home = shop();
     home.write("writer.hcl", r#"path "secret/data/*" { capabilities = ["read", "update"] }"#);
     home.out("policy write writer writer.hcl");
     let token = home.out("token create -policy=writer -field=token");
 
-    let refusal = home.run_as(&token, "unset -secret=secret/dev/shop A TYPO").expect(1).err;
-    assert!(refusal.contains("there is no stored variable `TYPO`"), "{refusal}");
-    assert_eq!(data(&home, "dev/shop")["A"], "a");
+    let warning = home.run_as(&token, "unset -secret=secret/dev/shop A TYPO").expect(0).err;
+    assert!(warning.contains("has no variable `TYPO`"), "{warning}");
+    assert_eq!(data(&home, "dev/shop"), json!({"B": "b"}));
 }
 
 #[test]
@@ -273,12 +272,65 @@ fn an_import_into_vault_replaces_no_different_value() {
     let server = server.on(patch, 200, envelope(&json!({"version": 4})));
     let file = r#"{"A": "new", "B": "b", "C": "c"}"#;
 
-    assert!(server.run(&["set", "-secret=secret/shop", "-"], file).expect(2).err.contains("differs for `A`"));
+    assert!(server.run(&["set", "-secret=secret/shop", "-"], file).expect(1).err.contains("the value of `A`"));
     server.run(&["set", "-secret=secret/shop", "-replace", "-dry-run", "-"], file).expect(0);
     assert_eq!(server.count("PATCH"), 0);
 
     server.run(&["set", "-secret=secret/shop", "-keep", "-"], file).expect(0);
     assert_eq!(server.body(patch)["data"], json!({"C": "c"}));
+}
+
+#[test]
+fn vault_keeps_a_generated_key_and_takes_an_exact_file() {
+    let patch = "PATCH /v1/secret/data/shop";
+    let names = envelope(&json!({"subkeys": {"KEY": null, "OLD": null}, "metadata": {"version": 3}}));
+    let secret = envelope(&json!({"data": {"KEY": "k", "OLD": "o"}, "metadata": {"version": 3}}));
+    let server = responder(json!({"version": "1.20.0"}))
+        .on("GET /v1/secret/subkeys/shop", 200, names)
+        .on("GET /v1/secret/data/shop", 200, secret)
+        .on(patch, 200, envelope(&json!({"version": 4})));
+
+    let refusal = server.run(&["set", "-secret=secret/shop", "-generate", "KEY"], "").expect(1).err;
+    assert!(refusal.contains("add -force=drops"), "{refusal}");
+    assert_eq!(server.count("PATCH") + server.count("GET /v1/secret/data/"), 0);
+
+    let run = server.run(&["set", "-secret=secret/shop", "-exact", "-"], r#"{"KEY": "k", "NEW": "n"}"#).expect(0);
+    assert_eq!(run.out, "secret/shop: added NEW; removed OLD (version 4)\n");
+    assert_eq!(server.body(patch)["data"], json!({"NEW": "n", "OLD": null}));
+}
+
+#[test]
+fn the_previous_release_gets_an_edit_that_it_understands() {
+    let bulk = "POST /v1/bulk";
+    let rejecting = |code: &str| {
+        let problem = json!({"type": format!("urn:keyward:error:{code}"), "title": "No", "status": 400, "code": code});
+        let done = json!({"results": [{"status": "done", "version": 4}]});
+        responder(json!({"keyward_version": "0.22.0"})).once(bulk, 400, problem).on(bulk, 200, done)
+    };
+
+    let server = rejecting("INVALID_FIELD");
+    server.run(&["set", "-secret=secret/shop", "-force=mistake", "-generate", "KEY"], "").expect(0);
+    assert_eq!(server.body(bulk)["operations"][0]["existing"], "refuse");
+    assert_eq!(server.body(bulk).get("force"), None);
+
+    let server = rejecting("UNKNOWN_FIELD");
+    let error = server.run(&["set", "-secret=secret/shop", "-exact", "-"], r#"{"A": "a"}"#).expect(1).err;
+    assert!(error.contains("needs a server of Keyward 0.23") && server.count(bulk) == 1, "{error}");
+}
+
+#[test]
+fn the_previous_release_needs_no_force_for_a_rollback() {
+    let put = "PUT /v1/secret/data/shop";
+    let version = |data: Value, number: u64| envelope(&json!({"data": data, "metadata": {"version": number}}));
+    let refusal = json!({"errors": [format!("this would drop `B`{}", keyward_api::error::FORCE_SUFFIX)]});
+    let server = responder(json!({"keyward_version": "0.22.0"}))
+        .on("GET /v1/secret/data/shop", 200, version(json!({"A": "a", "B": "b"}), 3))
+        .on("GET /v1/secret/data/shop?version=1", 200, version(json!({"A": "a"}), 1))
+        .once(put, 409, refusal)
+        .on(put, 200, envelope(&json!({"version": 4})));
+
+    server.run(&["kv", "rollback", "-version=1", "secret/shop"], "").expect(0);
+    assert_eq!(server.headers_of(put, "keyward-guard"), [Some("true".to_owned()), Some("false".to_owned())]);
 }
 
 #[test]

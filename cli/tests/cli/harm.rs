@@ -1,8 +1,10 @@
 //! A command does no harm that it does not name, in a terminal or a script. The modules hold the cases.
 
 mod force;
+mod harmless;
 mod identity;
 mod operations;
+mod outcomes;
 mod secrets;
 
 use std::io::Write as _;

@@ -178,7 +178,7 @@ fn secrets_are_found_copied_and_moved() {
     let part = run(&["kv", "copy", "-r", "-all-versions", "secret/app", "team/app"]).expect(2);
     assert!(part.out.contains("2 from secret/app/ to team/app/"), "{}", part.out);
     assert!(part.err.contains("secret/app/api"), "{}", part.err);
-    run(&["kv", "metadata", "delete", "team/app/api"]).expect(0);
+    run(&["kv", "metadata", "delete", "-force=erases", "team/app/api"]).expect(0);
     let rest = run(&["kv", "move", "-r", "secret/app/", "team/app/"]).expect(0).out;
     assert!(rest.contains("1 from secret/app/") && rest.contains("2 that were there"), "{rest}");
     assert!(run(&["kv", "get", "-field=x", "team/app/deep/key"]).expect(0).out.contains('1'));

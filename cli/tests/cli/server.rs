@@ -130,7 +130,7 @@ fn dev_server_end_to_end() {
     run_checked(&["kv", "metadata", "put", "-custom-metadata=team=a", "secret/app/db"], "");
     assert!(run_checked(&["kv", "metadata", "get", "secret/app/db"], "").contains("team"));
     run_checked(&["kv", "destroy", "-versions=1,2", "secret/app/db"], "");
-    run_checked(&["kv", "metadata", "delete", "secret/app/db"], "");
+    run_checked(&["kv", "metadata", "delete", "-force=erases", "secret/app/db"], "");
     assert_eq!(code(&["kv", "get", "secret/app/db"]), Some(2));
 
     run_checked(&["policy", "write", "reader", "-"], "path \"secret/data/*\" { capabilities = [\"read\"] }");

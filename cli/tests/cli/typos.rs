@@ -19,14 +19,14 @@ fn a_typing_error_gets_its_cause() {
         ("report denied secret/app/bd", 0, secret),
         ("incident open -plan -secret=secret/app/bd", 2, secret),
         ("incident open -plan -secret=secret/app/db#pasword", 2, "has no key `pasword`"),
-        ("kv delete secret/app/db#pasword", 1, "did you mean `password`?"),
+        ("kv delete secret/app/db#pasword", 0, "did you mean `password`?"),
         ("run -env A=secret/ap/db#password -- true", 2, "did you mean `secret/app/`?"),
         ("kv get secrt/app/db", 2, "there is no mount `secrt/`; did you mean `secret/`?"),
         ("kv delete secret/app", 1, "is a folder"),
         ("kv list secret/app/db", 2, "is a secret"),
         ("kv destroy -versions=9 secret/app/db", 1, "has no version 9"),
         ("kv get -field=pasword secret/app/db", 1, "did you mean `password`?"),
-        ("kv patch -remove-data=pasword secret/app/db", 1, "has no key `pasword`"),
+        ("kv patch -remove-data=pasword secret/app/db", 0, "nothing changed"),
         ("write auth/approle/role/web token_policies=defualt", 0, "there is no policy `defualt`"),
         ("read auth/approle/role/wbe/role-id", 2, "there is no role `wbe`; did you mean `web`?"),
         ("auth tune -audit-non-hmac-request-keys=a approle", 0, "warning: `audit_non_hmac_request_keys` has no effect"),
@@ -51,7 +51,7 @@ fn a_typing_error_gets_its_cause() {
     );
     assert_eq!(home.run("kv delete secret/app/db").expect(0).err, "");
     assert_eq!(home.run("kv undelete -versions=1 secret/app/db").expect(0).err, "");
-    home.out("kv destroy -versions=1 secret/app/db");
+    home.out("kv destroy -force=erases -versions=1 secret/app/db");
     let run = home.run("kv undelete -versions=1 secret/app/db").expect(0);
     assert!(run.err.contains("stays destroyed") && run.out.is_empty(), "{}", run.out);
     home.out("token create -policy=default -ttl=24h");

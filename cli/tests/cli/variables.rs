@@ -120,7 +120,6 @@ fn a_mistake_changes_nothing() {
         ("set -generate A=1", 1),
         ("set secret/dev/shop#A=1", 1),
         ("kv delete secret/dev/shop#", 1),
-        ("kv delete secret/dev/shop#C", 1),
         ("kv delete -versions=1 secret/dev/shop#A", 1),
         ("kv destroy -versions=1 secret/dev/shop#A", 1),
         ("kv metadata delete secret/dev/shop#A", 1),
@@ -274,13 +273,13 @@ fn an_edit_keeps_a_variable_that_another_refers_to() {
 }
 
 #[test]
-fn a_copy_that_stops_at_a_later_secret_says_what_it_has_written() {
+fn harm_in_a_later_secret_stops_the_whole_copy() {
     let home = shop();
     home.out("kv put secret/dev/web HOST=h URL=${HOST}");
     home.write("keyward.env", "@environment=dev\n*=secret/{env}/shop\n*=secret/{env}/web\n");
     let refusal = home.run("copy dev staging A URL").expect(1).err;
-    assert!(refusal.contains("the earlier secrets are written") && !refusal.contains("nothing"), "{refusal}");
-    assert_eq!(data(&home, "staging/shop")["A"], "a");
+    assert!(refusal.contains("[breaks]") && refusal.contains("nothing was changed"), "{refusal}");
+    assert_eq!(data(&home, "staging/shop"), json!({"B": "staging"}));
 
     // A value that is there already loses nothing.
     home.out("copy -force dev staging URL");

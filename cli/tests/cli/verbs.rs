@@ -30,7 +30,7 @@ fn an_import_replaces_a_different_value_only_on_request() {
     let home = shop();
     home.write("more.env", "A=a\nB=other\nC=c\n");
 
-    assert!(home.run("set @more.env").expect(2).err.contains("-replace"));
+    assert!(home.run("set @more.env").expect(1).err.contains("-replace"));
     assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b"}));
     assert_eq!(home.out("set -keep @more.env"), "secret/dev/shop: added C; kept B (version 2)\n");
     assert_eq!(home.out("set -replace @more.env"), "secret/dev/shop: changed B (version 3)\n");
@@ -79,7 +79,7 @@ fn diff_names_the_differences_and_fails() {
 #[test]
 fn copy_adds_by_the_rule_of_an_import_and_creates_the_environment() {
     let home = shop();
-    assert!(home.run("copy dev staging").expect(2).err.contains("-keep"));
+    assert!(home.run("copy dev staging").expect(1).err.contains("-keep"));
     assert_eq!(data(&home, "staging/shop"), json!({"B": "staging"}));
     assert_eq!(home.out("copy dev staging A"), "secret/staging/shop: added A (version 2)\n");
     assert_eq!(home.out("copy -replace dev staging"), "secret/staging/shop: changed B (version 3)\n");
@@ -97,7 +97,7 @@ fn copy_takes_only_what_the_project_maps_and_stops_at_a_difference_in_any_secret
     home.out("kv put secret/qa/mail host=qa");
     home.write("keyward.env", "@environment=dev\n*=secret/{env}/shop\nHOST=secret/{env}/mail#host\n");
 
-    home.run("copy dev qa").expect(2);
+    home.run("copy dev qa").expect(1);
     home.run("get secret/qa/shop").expect(2);
     home.out("copy -replace dev qa");
     assert_eq!(data(&home, "qa/mail"), json!({"host": "dev"}));
@@ -145,7 +145,7 @@ fn destroy_after_an_undo_spares_the_right_value() {
     assert!(home.run("history -version=2 A").expect(2).err.contains("the version is destroyed"));
     assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b"}));
 
-    home.out("destroy A");
+    home.out("destroy -force=erases A");
     assert_eq!(data(&home, "dev/shop"), json!({"B": "b"}));
 }
 
@@ -156,7 +156,7 @@ fn destroy_names_the_environments_that_keep_the_value() {
     home.out("set -environment=staging A=other");
     home.out("kv put secret/prod/wiki A=a");
 
-    let out = home.out("destroy A");
+    let out = home.out("destroy -force=erases A");
     assert!(out.contains("environments that keep the same value: secret/qa/shop\n"), "{out}");
     assert_eq!(data(&home, "qa/shop"), json!({"A": "a", "B": "b"}));
 }

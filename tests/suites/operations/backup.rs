@@ -541,8 +541,8 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
         "kv metadata put -cas-required=true -custom-metadata=team=web secret/prod/app/tls/key",
         "operator backup a.snap",
         "operator rotate",
-        "kv destroy -versions=1 secret/prod/app/db",
-        "kv metadata delete secret/prod/app/tls/key",
+        "kv destroy -force=erases -versions=1 secret/prod/app/db",
+        "kv metadata delete -force=erases secret/prod/app/tls/key",
         "kv delete flat/a",
         "kv put flat/b v=2",
     ] {

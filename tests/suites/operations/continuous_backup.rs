@@ -20,7 +20,7 @@ fn a_folder_is_restored_to_the_moment_before_a_mistake() {
     let site = Site::start();
     site.ok("kv put kv/prod/db v=right");
     let before = SystemClock.now().rfc3339();
-    site.ok("kv metadata delete kv/prod/db");
+    site.ok("kv metadata delete -force=erases kv/prod/db");
     site.await_stored();
     assert!(site.ok("operator erasure kv/prod/db").contains("changes/keyward-"));
     site.ok(&format!("operator restore -path=kv/prod/ -until={before} backups"));
@@ -166,10 +166,10 @@ fn going_back_reopens_an_incident_whose_value_is_served_again() {
     let site = Site::start();
     site.ok("kv put kv/a password=Leaked-123");
     let before = SystemClock.now().rfc3339();
-    site.ok("kv put kv/a password=Leaked-123");
+    site.ok("kv patch kv/a PORT=80");
     site.ok("kv destroy -force -versions=1 kv/a");
     let id = site.ok("incident open -secret=kv/a -yes -field=id");
-    site.ok("kv put kv/a password=Fresh-456");
+    site.ok("kv patch kv/a password=Fresh-456");
     site.ok(&format!("incident close -revoked=kv/a#password {id}"));
     site.await_stored();
     let new = launch(site.dir.path(), "new");

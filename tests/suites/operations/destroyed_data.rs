@@ -34,9 +34,9 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
     // The keyring of the backup must verify a list that is signed after a rotation.
     old.ok("operator rotate");
     old.ok("kv destroy -force -versions=1 kv/plain-name");
-    old.ok("kv metadata delete kv/again");
+    old.ok("kv metadata delete -force=erases kv/again");
     put(&mut client, "again", "2");
-    let body = json!({"uri": "keyward+kv2://kv/by-api", "versions": [1]}).to_string();
+    let body = json!({"uri": "keyward+kv2://kv/by-api", "versions": [1], "force": ["erases"]}).to_string();
     let headers = [("X-Vault-Token", old.root.as_str()), ("Content-Type", "application/json")];
     client.send("POST", "/api/secrets/destroy-versions", &headers, Some(body.as_bytes())).unwrap().expect(204);
     client.put("kv/metadata/pruned", &json!({"max_versions": 1})).expect(204);
@@ -102,7 +102,7 @@ fn a_copy_for_tests_that_shares_the_destination_erases_nothing_from_later_backup
     let copy = Node::start(&dir, "copy", "").with_token_of(&original);
     copy.ok(&format!("{restore} first.snap"));
     original.ok("operator backup backups/second.snap");
-    original.ok("kv destroy -versions=1 kv/b");
+    original.ok("kv destroy -force=erases -versions=1 kv/b");
     original.ok("operator backup -only-destructions backups");
 
     // A backup of the copy has the version, however long after the destruction it is made.
@@ -110,7 +110,7 @@ fn a_copy_for_tests_that_shares_the_destination_erases_nothing_from_later_backup
     copy.ok(&format!("operator backup backups/{name}"));
     assert_contains(&original.ok("operator erasure kv/b"), &[&name]);
 
-    copy.ok("kv destroy -versions=1 kv/a");
+    copy.ok("kv destroy -force=erases -versions=1 kv/a");
     copy.ok("operator backup -only-destructions backups");
     let new = Node::start(&dir, "new", "").with_token_of(&original);
     let shown = new.ok(&format!("{restore} -apply-destructions backups/second.snap"));
@@ -126,7 +126,7 @@ fn an_unusable_list_is_named_and_stops_a_restore_that_needs_it() {
     ["lists", "foreign"].iter().for_each(|folder| fs::create_dir(dir.path().join(folder)).unwrap());
     put(&mut old.client(), "a", "1");
     old.ok("operator backup a.snap");
-    old.ok("kv destroy -versions=1 kv/a");
+    old.ok("kv destroy -force=erases -versions=1 kv/a");
     old.ok("operator backup -with-destructions lists/b.snap");
     other.ok("operator backup -only-destructions foreign");
     assert_contains(&old.refused("operator backup -with-destructions -"), &["needs an existing directory"]);
@@ -191,7 +191,7 @@ fn a_running_node_uses_its_own_record_and_follows_the_setting() {
     node.ok("operator backup first.snap");
     put(&mut client, "b", "2");
     node.ok("operator backup second.snap");
-    node.ok("kv metadata delete kv/a");
+    node.ok("kv metadata delete -force=erases kv/a");
 
     let shown = node.refused("operator restore -path=kv/a first.snap");
     assert_contains(&shown, &["skipped: its value was destroyed since the backup", "record of the running cluster"]);
@@ -208,7 +208,7 @@ fn a_running_node_uses_its_own_record_and_follows_the_setting() {
     assert_eq!(value(&mut client, "a"), None);
     // This version 2 is another one than that of the second backup. The record outlasts the first restore.
     put(&mut client, "b", "3");
-    node.ok("kv destroy -versions=2 kv/b");
+    node.ok("kv destroy -force=erases -versions=2 kv/b");
     replace("second.snap");
     assert_eq!((value(&mut client, "a"), value(&mut client, "b")), (None, Some("2".into())));
 }
@@ -225,7 +225,7 @@ fn the_right_to_restore_shows_names_only_with_a_key_that_opens_the_backup() {
 
     put(&mut client, "plain-name", "1");
     let backup = client.get("sys/storage/raft/snapshot").expect(200).body;
-    node.ok("kv destroy -versions=1 kv/plain-name");
+    node.ok("kv destroy -force=erases -versions=1 kv/plain-name");
 
     let right = fs::read_to_string(dir.path().join("node/seal/key")).unwrap();
     let wrong = "ab".repeat(32);
@@ -249,7 +249,7 @@ fn a_restore_without_keys_erases_after_a_crash_and_before_it_serves() {
     old.client().put("sys/mounts/kv", &json!({"type": "kv-v2"})).expect(204);
     ["a", "kept"].iter().for_each(|name| put(&mut old.client(), name, "1"));
     old.ok("operator backup a.snap");
-    old.ok("kv destroy -versions=1 kv/a");
+    old.ok("kv destroy -force=erases -versions=1 kv/a");
     old.ok("operator backup -only-destructions .");
 
     let mut new = Node::start(&dir, "new", "").with_token_of(&old);
@@ -271,7 +271,7 @@ fn the_list_is_kept_in_s3_and_a_restored_cluster_leaves_it() {
     let old = Node::start(&dir, "old", &settings).initialised();
     put(&mut old.client(), "a", "1");
     old.ok("operator backup -config=old.toml s3://backups/prod/a.snap");
-    old.ok("kv destroy -versions=1 kv/a");
+    old.ok("kv destroy -force=erases -versions=1 kv/a");
     assert_contains(&old.ok("operator erasure kv/a"), &["s3://backups/prod/", "object lock"]);
 
     let new = Node::start(&dir, "new", &settings).with_token_of(&old);
@@ -293,7 +293,7 @@ fn a_list_in_s3_is_superseded_under_a_new_name() {
     put(&mut node.client(), "a", "1");
     let first = suite::wait_for("the first list", SETTLE_MAX, || only_list(&minio, &node)).0;
 
-    node.ok("kv destroy -versions=1 kv/a");
+    node.ok("kv destroy -force=erases -versions=1 kv/a");
 
     suite::wait_for("the next list", SETTLE_MAX, || only_list(&minio, &node).filter(|name| *name != first));
 }
@@ -378,7 +378,7 @@ fn the_record_of_destructions_begins_with_the_first_write_to_old_data() {
     node.client().put("sys/mounts/flat", &json!({"type": "kv"})).expect(204);
     assert_contains(&node.refused("operator erasure flat/a"), &["only for KV version 2"]);
 
-    node.ok("kv destroy -versions=1 later/b");
+    node.ok("kv destroy -force=erases -versions=1 later/b");
     let shown = node.ok("operator raft snapshot restore -apply-destructions a.snap");
     assert_contains(&shown, &["1 secret were", "later/b: version 1"]);
     node.client().get("later/data/b").expect(404);

@@ -23,48 +23,51 @@ fn a_write_drops_and_empties_no_key() {
         state: "keyward kv get -format=env secret/a",
         harmless,
     };
-    let both = "keyward kv put -force secret/a A=1 B=2";
+    let both = "keyward kv put -force secret/a TOKEN=one B=2";
+    let with_file = |name: &str, text: &str| format!("{both}; echo '{text}' > {name}");
+    let less = with_file("a.json", r#"{"data": {"TOKEN": "two"}}"#);
+    let emptied = with_file("a.json", r#"{"data": {"TOKEN": ""}}"#);
+    let import = with_file("all.json", r#"{"a": {"TOKEN": "two"}}"#);
+    let null = with_file("null.json", r#"{"B": null}"#);
+    let sources = format!("{both}; keyward kv put secret/one TOKEN=one; keyward kv put secret/two TOKEN=two B=4");
+    let drops = "would drop `B`";
+    let empties = "would empty `TOKEN`";
     check_at_home(&[
-        of_secret(both, "keyward kv put secret/a A=2", "would drop `B`", "keyward kv put secret/a A=3 B=2 C=4"),
-        of_secret(both, "keyward kv put secret/a A= B=2", "would empty `A`", "keyward kv put secret/a A=1 B=2 C="),
-        of_secret(both, "keyward kv patch secret/a A=", "would empty `A`", "keyward kv patch secret/a C="),
+        of_secret(both, "keyward kv put secret/a TOKEN=two", drops, "keyward kv put secret/a TOKEN=three B=2"),
+        of_secret(both, "keyward kv put secret/a TOKEN= B=2 C=", empties, "keyward kv put secret/a TOKEN=one B=2 C="),
+        of_secret(both, "keyward kv patch secret/a TOKEN=", empties, "keyward kv patch secret/a C="),
         of_secret(
             both,
-            "keyward kv patch -method=rw secret/a A=",
-            "empty `A`",
+            "keyward kv patch -method=rw secret/a TOKEN=",
+            empties,
             "keyward kv patch -method=rw secret/a C=",
         ),
-        of_secret(both, "true | keyward kv patch secret/a C=-", "no value", "echo 1 | keyward kv patch secret/a D=-"),
-        of_secret(both, "keyward set -secret=secret/a A=", "would empty `A`", "keyward set -secret=secret/a C="),
+        of_secret(both, "true | keyward kv patch secret/a TOKEN=-", empties, "echo 1 | keyward kv patch secret/a D=-"),
+        of_secret(both, "keyward set -secret=secret/a TOKEN=", empties, "keyward set -secret=secret/a C="),
+        of_secret(&less, "keyward write secret/data/a @a.json", drops, "keyward write secret/data/new @a.json"),
         of_secret(
-            r#"keyward kv put -force secret/a A=1 B=2; echo '{"data": {"A": "2"}}' > a.json"#,
-            "keyward write secret/data/a @a.json",
-            "would drop `B`",
-            "keyward write secret/data/new @a.json",
-        ),
-        of_secret(
-            r#"keyward kv put -force secret/a A=1 B=2; echo '{"data": {"A": ""}}' > a.json"#,
+            &emptied,
             "keyward patch secret/data/a @a.json",
-            "would empty `A`",
+            empties,
             r#"echo '{"data": {"C": ""}}' | keyward patch secret/data/a -"#,
         ),
         of_secret(
-            r#"keyward kv put -force secret/a A=1 B=2; echo '{"a": {"A": "2"}}' > all.json"#,
+            &import,
             "keyward kv import -overwrite secret all.json",
-            "would drop or empty `B`",
+            drops,
             "keyward kv import secret/other all.json",
         ),
         of_secret(
-            "keyward kv put -force secret/a A=1 B=2; keyward kv put secret/one A=1; keyward kv put secret/two A=3 B=4",
+            &sources,
             "keyward kv copy -overwrite secret/one secret/a",
-            "would drop `B`",
+            drops,
             "keyward kv copy -overwrite secret/two secret/a",
         ),
         of_secret(
-            r#"keyward kv put -force secret/a A=1 B=2; echo '{"B": null}' > null.json"#,
+            &null,
             "keyward kv patch secret/a @null.json",
             "null would remove `B`",
-            "keyward kv patch -remove-data=A secret/a",
+            "keyward kv patch -remove-data=TOKEN secret/a",
         ),
         Case {
             prepare: "keyward kv metadata put -custom-metadata=owner=x secret/a",
@@ -84,7 +87,7 @@ fn a_write_drops_and_empties_no_key() {
 }
 
 #[test]
-fn a_mistaken_name_is_not_stored_or_passed_over() {
+fn a_mistaken_name_is_not_stored() {
     let of_list = |harmful, refusal, harmless| Case {
         prepare: "keyward kv put secret/a A=1",
         harmful,
@@ -92,23 +95,10 @@ fn a_mistaken_name_is_not_stored_or_passed_over() {
         state: "keyward kv list -r secret",
         harmless,
     };
-    let of_keys = |harmful, refusal, harmless| Case {
-        prepare: "keyward kv put -force secret/a A=1 B=2",
-        harmful,
-        refusal,
-        state: "keyward kv get -format=env secret/a",
-        harmless,
-    };
     check_at_home(&[
         of_list("keyward kv put secret/{env}/a A=1", "`{env}`", "keyward kv put secret/dev/a A=1"),
         of_list("keyward set -secret=secret/{env}/b A=1", "`{env}`", "keyward set -secret=secret/{env}/a A=2"),
         of_list("keyward kv put 'secret/a#B' B=1", "`#`", "keyward kv patch secret/dev/a B=1"),
-        of_keys("keyward unset -secret=secret/a A TYPO", "`TYPO`", "keyward unset -secret=secret/a B"),
-        of_keys(
-            "keyward kv patch -remove-data=A -remove-data=TYPO secret/a",
-            "`TYPO`",
-            "keyward kv patch -remove-data=B secret/a",
-        ),
     ]);
 }
 
@@ -181,12 +171,6 @@ fn set_changes_only_the_environment_that_it_names() {
         case("keyward undo HOST", "secret/mail is shared", "keyward undo -secret=secret/mail host"),
         case("keyward unset HOST", "secret/mail is shared", "keyward unset A"),
         case("keyward set -environment=production A=1", "beside secret/", "keyward set -environment=prod A=1"),
-        case("keyward set NODE_OPTIONS=1", "decides what code runs", "keyward set WORKER_OPTIONS=1"),
-        case(
-            "keyward kv patch secret/dev/shop LD_PRELOAD=1",
-            "what code runs",
-            "keyward kv put secret/new LD_PRELOAD=1",
-        ),
         case("keyward set MODE=slow", "`run` will not get this MODE", "keyward set A=1"),
     ]);
 }
@@ -194,11 +178,15 @@ fn set_changes_only_the_environment_that_it_names() {
 #[test]
 fn a_secret_that_a_program_uses_stays() {
     let cases = [
-        ("a", "keyward kv metadata delete secret/a", "keyward kv metadata delete secret/unused-a"),
-        ("b", "keyward kv destroy -versions=1 secret/b", "keyward kv destroy -versions=1 secret/unused-b"),
+        ("a", "keyward kv metadata delete secret/a", "keyward kv metadata delete -force=erases secret/unused-a"),
+        (
+            "b",
+            "keyward kv destroy -versions=1 secret/b",
+            "keyward kv destroy -force=erases -versions=1 secret/unused-b",
+        ),
         ("c", "keyward kv move secret/c secret/new-c", "keyward kv move secret/unused-c secret/new"),
         ("e", "keyward kv move secret/e#A secret/e#B", "keyward kv move secret/unused-e#A secret/unused-e#B"),
-        ("d", "keyward delete secret/metadata/d", "keyward delete secret/metadata/unused-d"),
+        ("d", "keyward delete secret/metadata/d", "keyward delete -force=erases secret/metadata/unused-d"),
         ("f", "keyward kv delete secret/f", "keyward kv delete secret/unused-f"),
         ("h", "keyward kv delete -versions=1 secret/h", "keyward kv delete -versions=1 secret/unused-h"),
         ("g", "keyward environments delete secret/g", "keyward environments delete secret/unused-g"),

@@ -195,7 +195,7 @@ fn an_administrator_removes_a_secret_that_she_cannot_read() {
          $ keyward kv destroy -versions=1 secret/prod/app
          $ keyward authz who-can -action=destroy secret/prod/app
          …olga…keyward-admin…
-         $ keyward kv metadata delete secret/prod/app",
+         $ keyward kv metadata delete -force=erases secret/prod/app",
     );
 }
 
@@ -264,13 +264,13 @@ fn an_older_policy_manages_engines_once_it_is_renewed() {
         "$ (keyward policy read keyward-admin | grep -v manage-engines; echo '# edited') | keyward policy write keyward-admin -
          $ keyward pki init example.internal # exit code 2
          …`keyward access renew`
-         $ keyward kv metadata delete secret/prod/app # exit code 2
+         $ keyward kv metadata delete -force=erases secret/prod/app # exit code 2
          …`keyward access renew`
          $ keyward doctor || true
          …the upgrade is not finished: …; run: keyward access renew
          $ keyward access renew
          $ ! keyward doctor | grep 'access renew'
-         $ keyward kv metadata delete secret/prod/app
+         $ keyward kv metadata delete -force=erases secret/prod/app
          $ keyward policy read keyward-admin
          # edited",
     );

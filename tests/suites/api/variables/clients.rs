@@ -82,7 +82,7 @@ impl Person {
         let (name, edit) = match verb {
             Verb::Set(name, value) => (name, json!({ "value": value })),
             Verb::Add(name, value) => (name, json!({ "value": value, "overwrite": false })),
-            Verb::Generate(name) => (name, json!({ "generate": {} })),
+            Verb::Generate(name) => (name, json!({ "generate": {}, "overwrite": true })),
             Verb::Remove(name) => (name, json!({ "remove": true })),
             Verb::Rename(old, new) => (new, json!({ "move": { "key": old } })),
             Verb::Copy(source, from, to) => {
@@ -116,7 +116,7 @@ impl Person {
         let line = match verb {
             Verb::Set(name, value) => format!("set -secret={path} {name}={value}"),
             Verb::Add(..) => panic!("the command line has no {verb:?}"),
-            Verb::Generate(name) => format!("set -secret={path} -generate {name}"),
+            Verb::Generate(name) => format!("set -secret={path} -replace -generate {name}"),
             Verb::Remove(name) => format!("kv delete {path}#{name}"),
             Verb::Rename(old, new) => format!("kv move {path}#{old} {path}#{new}"),
             Verb::Copy(source, from, to) => format!("kv copy -overwrite {source}#{from} {path}#{to}"),

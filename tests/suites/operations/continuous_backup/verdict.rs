@@ -85,7 +85,7 @@ fn a_later_time_in_the_name_of_an_older_backup_hides_nothing() {
     site.put("right");
     site.ok("operator backup backups");
 
-    site.ok("kv metadata delete kv/a");
+    site.ok("kv metadata delete -force=erases kv/a");
     site.ok("operator restore -path=kv/a backups");
     assert_eq!(site.ok("kv get -field=v kv/a"), "right");
 }
