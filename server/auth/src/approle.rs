@@ -23,6 +23,7 @@ pub mod issued;
 
 pub mod lifetime;
 
+pub use self::roles::add as add_role;
 pub(crate) use self::roles::remove as remove_role;
 
 use keyward_core::pipeline::credential::{Credential, Ending};

@@ -2,6 +2,7 @@
 //!
 //! A rename or removal fails if the caller lacks the right to an ordinary request that it replaces.
 
+pub mod creation;
 pub mod doubles;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use keyward_policy::Operation;
 use keyward_state::Draft;
 
 use crate::identity::audit;
+use crate::mfa::Coverage;
 use crate::userpass::account;
 use crate::{approle, userpass};
 
@@ -155,6 +157,18 @@ pub async fn remove(context: &Context<'_>, party: &Party, entity: &Entity, roles
 pub async fn end_password(context: &Context<'_>, user: &Account) -> Result<(), Refusal> {
     context.name_object(&user.path(), "");
     context.write_step(|draft| user.end_password(draft)).await
+}
+
+/// Makes a change in which `leavers` lose groups. If one then needs no second factor, that needs an approval.
+pub fn leave_groups(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    leavers: &[Id],
+    change: impl FnOnce(&mut Draft<'_>) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let coverage = Coverage::of_leavers(context, draft, leavers)?;
+    change(draft)?;
+    coverage.gate(context, draft)
 }
 
 /// Checks the right to a request that is not sent. One that depends on the parameters therefore does not count.

@@ -74,8 +74,7 @@ pub(super) async fn update_role(
                     return Err(Refusal::UnsupportedPath);
                 }
 
-                let fresh = || Role::new(&name, Id::random(draft.entropy()), Id::random(draft.entropy()).to_uuid());
-                let mut role = before.clone().unwrap_or_else(fresh);
+                let mut role = before.clone().unwrap_or_else(|| fresh(draft, &name));
                 let mut warnings = role.update(params, before.is_none())?;
                 let is_ttl_cut = role.secret_id_ttl_s > mount.max_lease();
                 if role.token.max_ttl_s > mount.max_lease() {
@@ -119,6 +118,25 @@ pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let mount = context.mount()?.id;
     let name = canonical_name(context, name)?;
     delete_account(context, Some("role_name"), &name, &|draft| remove(draft, mount, &name)).await
+}
+
+/// Stores a new role without policies or secret ids, and returns its role id. It checks no right.
+///
+/// # Errors
+/// The name is in use, or a row cannot be read.
+pub fn add(draft: &mut Draft<'_>, mount: Id, name: &str, token_ttl_s: i64) -> Result<String, Refusal> {
+    if rows::role(draft, mount, name)?.is_some() {
+        return Err(Refusal::malformed(format!("`{name}` is already the name of a role")));
+    }
+
+    let mut role = fresh(draft, name);
+    role.token.ttl_s = token_ttl_s;
+    rows::put_role(draft, mount, &role, None)?;
+    Ok(role.role_id)
+}
+
+fn fresh(draft: &Draft<'_>, name: &str) -> Role {
+    Role::new(name, Id::random(draft.entropy()), Id::random(draft.entropy()).to_uuid())
 }
 
 /// Removes a role with its secret ids, if it exists.

@@ -11,12 +11,11 @@ use keyward_api::team::{Invitee, SecondFactor};
 use keyward_approvals::administration::{self, Administrator, Target};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
-use keyward_core::identity::subjects::records::{Alias, AliasName, Entity};
-use keyward_core::identity::subjects::{change, rows as subjects};
+use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::identity::token::{self, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Logins, Settings};
-use keyward_core::pipeline::names::{KIND_KEY, Kind};
+use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::pipeline::summary::{Parties, Sentence};
 use keyward_core::rows::folder::Folder;
@@ -31,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use super::ENGINE;
 use super::account::end_password;
 use super::user::{self, User};
+use crate::members::creation;
 use crate::membership::logins::gate_credential;
 use crate::{membership, mfa};
 
@@ -78,26 +78,52 @@ pub async fn issue_to_new(
     let barrier = &context.worker.app.barrier;
     let unknown = SecretBytes::new(Id::random(barrier.entropy()).to_uuid().into_bytes());
     let password = user::hash_password(context, unknown).await?;
-    let mut entity = Entity::new(name.to_owned(), barrier.now(), barrier.entropy());
-    entity.metadata.insert(KIND_KEY.to_owned(), Kind::Person.name().to_owned());
+    let entity = creation::entity(name, Kind::Person, barrier.now(), barrier.entropy());
 
     let administrator = Administrator::of(context)?;
     let create = |draft: &mut Draft<'_>| {
-        if user::get(draft, mount.id, name)?.is_some() {
-            return Err(Refusal::malformed(format!("`{name}` is already the name of a user")));
-        }
-
-        // Both refuse a name that is in use.
-        change::put_entity(draft, &entity)?;
-        let alias = Alias::new(entity.id, AliasName::at(mount, name), draft.now(), draft.entropy());
-        change::put_alias(draft, &alias)?;
+        let user = new_user(draft, mount, name, &password, settings)?;
+        creation::put(draft, &entity, mount, name)?;
         administrator.note(draft, Target::Entity(entity.id), format_args!("added `{name}`"))?;
-
-        let mut user = User::new(&password);
-        user.token.clone_from(settings);
         Ok(user)
     };
     Ok((entity.id, issue_for(context, mount, name, entity.id, create).await?))
+}
+
+/// Stores a user without a password, whose first invitation is still to be issued. It checks no right.
+///
+/// # Errors
+/// The name is in use, or a row cannot be read.
+pub fn add_uninvited(
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    name: &str,
+    entity: Id,
+    settings: &Settings,
+) -> Result<(), Refusal> {
+    let mut user = new_user(draft, mount, name, &PasswordHash::from_text(String::new()), settings)?;
+
+    // No token has this accessor, so the invitation counts as ended, and a new one needs no reset.
+    let accessor = Id::random(draft.entropy()).to_uuid();
+    let expires = Timestamp(0).plus_seconds(draft.now().seconds());
+    user.invitation = Some(Invitation { accessor, entity, expires, inviter: None, aliases: Vec::new() });
+    user::put(draft, mount.id, name, &user)
+}
+
+fn new_user(
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    name: &str,
+    password: &PasswordHash,
+    settings: &Settings,
+) -> Result<User, Refusal> {
+    if user::get(draft, mount.id, name)?.is_some() {
+        return Err(Refusal::malformed(format!("`{name}` is already the name of a user")));
+    }
+
+    let mut user = User::new(password);
+    user.token.clone_from(settings);
+    Ok(user)
 }
 
 /// Replaces the caller's own invitation, which they could have used themselves. It checks no right.

@@ -19,6 +19,7 @@ use crate::audit::record::AuditContext;
 use crate::audit::references;
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
+use crate::pipeline::team::TEAM_FILE;
 
 /// The most bytes of a sentence's text, and of its paths. A longer text is cut, and more paths count as any.
 const PART_BYTES: usize = 2048;
@@ -70,8 +71,12 @@ pub(super) fn record(context: &Context<'_>, draft: &mut Draft<'_>, is_last_step:
 
 fn collect(context: &Context<'_>, draft: &mut Draft<'_>, is_last_step: bool) -> Vec<Sentence> {
     // A damaged row must not keep an administrator from taking a right away.
-    let from_rows = identities::changes(context.worker, draft)
+    let mut from_rows = identities::changes(context.worker, draft)
         .unwrap_or_else(|_| vec![Sentence::of_right("change entities or groups whose rows cannot be read".into())]);
+    // A team file states only what these rows do not show, such as its entries.
+    if context.permit.route().endpoint.audit.object == Some(TEAM_FILE) {
+        from_rows.append(&mut context.audit().borrow_mut().sentences);
+    }
     // The gate of memberships has described the same change, but without its losses and paths.
     if !from_rows.is_empty() {
         return from_rows;

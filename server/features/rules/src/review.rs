@@ -22,6 +22,7 @@ use keyward_api::policies::{self as api, DraftRejection};
 use keyward_approvals::approver::{CHANGES_PATH, keeps_right};
 use keyward_approvals::kind::set_audit_id;
 use keyward_approvals::rows::{OpenLimits, Requests};
+use keyward_approvals::settings::SENSITIVE_QUORUM;
 use keyward_approvals::{Applied, Approval, Approvals, Person, QuorumLimit, Settings, State};
 use keyward_core::audit::record::{AuditContext, ChangeHashes};
 use keyward_core::error::{Problem, Refusal};
@@ -43,8 +44,6 @@ use super::{read, version_name};
 
 /// Seconds for which an approval counts.
 pub const APPROVAL_S: i64 = 72 * 3600;
-/// The least quorum of a sensitive draft, while approvals are on and the team has that many approvers.
-const SENSITIVE_QUORUM: u32 = 2;
 /// Most versions that are read to base a draft of entries on the active one.
 const REBASED_VERSIONS_MAX: u64 = 1000;
 /// Most authors of one draft.

@@ -100,7 +100,8 @@ impl Administrator {
     /// As [`Person::of`].
     pub fn of(context: &Context<'_>) -> Result<Self, Refusal> {
         let endpoints = [context.permit.route().endpoint.name, context.request.parent.endpoint];
-        let adds_person = endpoints.iter().any(|name| matches!(*name, "sys.people.add" | "sys.people.sso"));
+        let adds_person =
+            endpoints.iter().any(|name| matches!(*name, "sys.people.add" | "sys.people.sso" | "sys.team.apply"));
         let manages_machine = endpoints.iter().any(|name| name.starts_with("sys.machines."));
 
         let token = &context.session()?.token;

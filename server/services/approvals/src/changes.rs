@@ -11,6 +11,7 @@
 mod change;
 mod inbox;
 mod job;
+mod quorum;
 mod request;
 mod rows;
 
@@ -27,6 +28,7 @@ use keyward_state::Draft;
 pub use self::change::Change;
 pub use self::inbox::KIND;
 pub use self::job::{JOB, sweep};
+pub use self::quorum::Quorum;
 use self::request::{ChangeRequest, Event, Proposal, Status};
 use crate::kind::set_audit_id;
 use crate::{Person, Settings};
@@ -110,6 +112,7 @@ fn approved(draft: &mut Draft<'_>, caller: Authorizer<'_>, change: &Change) -> R
         object: change.object.to_owned(),
         summary: change.summary.clone(),
         secret: change.secret.clone(),
+        quorum: change.quorum,
         sha256,
     };
     Err(Refusal::Held(DeferredSubmission::new(move |draft| rows::submit(draft, &proposal, &diff))))

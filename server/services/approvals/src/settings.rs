@@ -11,6 +11,8 @@ use crate::rows::{self, State};
 
 /// The most approvals that a change can need.
 pub const APPROVALS_MAX: u32 = 5;
+/// The least quorum of a sensitive change of rules, while approvals are on and the team has that many approvers.
+pub const SENSITIVE_QUORUM: u32 = 2;
 
 const ROW: &str = "settings";
 const SETTINGS: Records<Settings> = Records::new(Table::Works);

@@ -149,10 +149,23 @@ pub(crate) async fn founding_notes(worker: &Worker, approvals: u32) -> Result<Ve
 /// # Errors
 /// A row cannot be read.
 pub async fn shortage_without(worker: &Worker, leaving: &[Id]) -> Result<Option<String>, Refusal> {
+    shortage_after(worker, leaving, &[]).await
+}
+
+/// Like [`shortage_without`], for a change that also makes the entities in `joining` approvers.
+///
+/// # Errors
+/// A row cannot be read.
+pub async fn shortage_after(worker: &Worker, leaving: &[Id], joining: &[Id]) -> Result<Option<String>, Refusal> {
     let needed = Settings::load(&mut Applied::of(worker)?)?.approvals as usize;
-    let approvers = if needed == 0 { Vec::new() } else { approvers(worker).await? };
+    let mut approvers = if needed == 0 { Vec::new() } else { approvers(worker).await? };
     if !approvers.iter().flat_map(Person::origins).any(|id| leaving.contains(&id)) {
         return Ok(None);
+    }
+
+    if !joining.is_empty() {
+        let everybody = people(worker, None).await?.0.into_iter();
+        approvers.extend(everybody.filter(|it| it.entity.is_some_and(|id| joining.contains(&id))).take(APPROVERS_MAX));
     }
 
     // The detailed cause names people and their actions, which this caller may not see.

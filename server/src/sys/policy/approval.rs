@@ -4,7 +4,7 @@ use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::summary::Sentence;
-use keyward_core::pipeline::team::AUDITOR_POLICY;
+use keyward_core::pipeline::team::{AUDITOR_POLICY, PLANNER_POLICY};
 use keyward_core::tables::policies::StoredPolicy;
 use keyward_state::Draft;
 use keyward_wire::gotext::quote;
@@ -31,8 +31,8 @@ pub(super) fn gate(
     }
 
     let summary = format!("{verb} the ACL policy {}", quote(name));
-    // The approval of the first auditor covers this step, whose text is the server's own.
-    if context.request.parent.is_approved && before.is_none() && name == AUDITOR_POLICY {
+    // The approval of the first auditor or planner covers this step, whose text is the server's own.
+    if context.request.parent.is_approved && before.is_none() && (name == AUDITOR_POLICY || name == PLANNER_POLICY) {
         context.audit().borrow_mut().sentences.push(Sentence::of_right(summary));
         return Ok(());
     }

@@ -1,10 +1,11 @@
 //! The names of the entities and groups in a command, and the paths that their rights reach.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use keyward_api::audit::summary::ANY_PATH;
 use keyward_api::audit::text::path_of;
-use keyward_cedar::{ID_PREFIX, Name};
+use keyward_cedar::{Compiled, ID_PREFIX, Name};
 use keyward_model::Id;
 use keyward_model::secret_uri::unescape;
 use keyward_state::Draft;
@@ -14,6 +15,7 @@ use crate::identity::subjects::rows;
 use crate::pipeline::names::{self, display_name};
 use crate::pipeline::team::ENTRY_PREFIX;
 use crate::runtime::worker::Worker;
+use crate::tables::rules::active::ActiveRules;
 
 /// The most members that one sentence names.
 pub(super) const MEMBERS_SHOWN: usize = 30;
@@ -25,6 +27,16 @@ pub struct Parties<'a, 'd> {
     pub(super) worker: &'a Worker,
     pub(super) draft: &'a mut Draft<'d>,
     labels_left: usize,
+    documents: Option<Documents>,
+}
+
+/// The active rules, sorted once, since a command may ask for the reach of thousands of members.
+#[derive(Default)]
+struct Documents {
+    /// The entries with a single rule, by its holder.
+    entries: HashMap<Id, Vec<Arc<Compiled>>>,
+    /// The other documents, each with whether it has the name and the paths of an entry.
+    others: Vec<(Arc<Compiled>, bool)>,
 }
 
 /// The secret or folder that the resource of an access entry means; [`ANY_PATH`] for any other pattern.
@@ -38,7 +50,7 @@ pub fn path_of_resource(resource: &str) -> String {
 impl<'a, 'd> Parties<'a, 'd> {
     /// Begins a description.
     pub const fn new(worker: &'a Worker, draft: &'a mut Draft<'d>) -> Self {
-        Self { worker, draft, labels_left: LABELS_CHECKED }
+        Self { worker, draft, labels_left: LABELS_CHECKED, documents: None }
     }
 
     /// The phrase for the holder of a right. That of a group names its members, since they gain or lose the right.
@@ -101,21 +113,38 @@ impl<'a, 'd> Parties<'a, 'd> {
 
         let tables = self.worker.tables()?;
         let principals: Vec<String> = held.ids.iter().map(|id| format!("{ID_PREFIX}{id}")).collect();
+        let documents = self.documents.get_or_insert_with(|| Documents::of(&tables.rules));
+        let mut entries: Vec<_> = held.ids.iter().filter_map(|id| documents.entries.get(id)).flatten().collect();
+
         let mut paths = BTreeSet::new();
-        for (document, loaded) in &tables.rules.documents {
-            let Some(rules) = &loaded.rules else { continue };
-            let resources = rules.resolved_resources();
-            if document.starts_with(ENTRY_PREFIX) && !resources.is_empty() {
-                if rules.is_for_any(&principals) {
-                    paths.extend(resources.iter().map(|resource| path_of_resource(&resource.given)));
-                }
+        for (rules, is_entry) in &documents.others {
+            if *is_entry {
+                entries.extend(rules.is_for_any(&principals).then_some(rules));
             } else if rules.has_open_permit()
                 || rules.mentions(tables.rules.tenant.name()).iter().any(|mention| held.has(&mention.name))
             {
                 paths.insert(ANY_PATH.to_owned());
             }
         }
+        for rules in entries {
+            paths.extend(rules.resolved_resources().iter().map(|resource| path_of_resource(&resource.given)));
+        }
         Ok(paths.into_iter().collect())
+    }
+}
+
+impl Documents {
+    fn of(active: &ActiveRules) -> Self {
+        let mut documents = Self::default();
+        for (name, loaded) in &active.documents {
+            let Some(rules) = loaded.rules.clone() else { continue };
+            let is_entry = name.starts_with(ENTRY_PREFIX) && !rules.resolved_resources().is_empty();
+            match rules.principal_id().filter(|_| is_entry && rules.ids().count() == 1) {
+                Some(holder) => documents.entries.entry(holder).or_default().push(rules),
+                None => documents.others.push((rules, is_entry)),
+            }
+        }
+        documents
     }
 }
 

@@ -1,24 +1,21 @@
 //! Examines a valid change for its review: whether it is sensitive, and which lints keep it from being submitted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_approvals::Applied;
 use keyward_cedar::{Compiled, ID_PREFIX, NamedPrincipal, RuleDiagnostic};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names::{self, Party};
+use keyward_core::pipeline::team::{RESTRICTED_MEMBERS_MAX, is_large_group};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
-use keyward_model::Id;
 use tokio::task::yield_now;
 
 use crate::check::CheckedChange;
 use crate::principals::unmatched;
 
-/// Most members of a group that a rule may give secrets of class 3 or 4.
-const RESTRICTED_MEMBERS_MAX: usize = 200;
 /// Most rules after a change that adds some.
 const RULE_SET_MAX: usize = 20_000;
 /// Most lints that are reported.
@@ -151,23 +148,5 @@ fn of_texts(base: &ActiveRules, after: &ActiveRules, names: &[String]) -> (Vec<L
 fn large_group(worker: &Worker, name: &str) -> Result<Option<String>, Refusal> {
     let reference = if name.starts_with(ID_PREFIX) { name.to_owned() } else { format!("group:{name}") };
     let Some(Party { id: Some(id), name, .. }) = names::find(worker, &reference)?.pop() else { return Ok(None) };
-    Ok(is_large(&mut Applied::of(worker)?, id)?.then_some(name))
-}
-
-/// Whether a group and its subgroups have too many members for restricted secrets.
-fn is_large(state: &mut Applied<'_>, group: Id) -> Result<bool, Refusal> {
-    let mut waiting = vec![group];
-    let mut seen = BTreeSet::from([group]);
-    let mut members = BTreeSet::new();
-    while let Some(group) = waiting.pop() {
-        members.extend(subjects::members(state, subjects::ENTITY_MEMBERS, group)?);
-        if members.len() > RESTRICTED_MEMBERS_MAX {
-            return Ok(true);
-        }
-        waiting.extend(
-            subjects::members(state, subjects::GROUP_MEMBERS, group)?.into_iter().filter(|id| seen.insert(*id)),
-        );
-    }
-
-    Ok(false)
+    Ok(is_large_group(&mut Applied::of(worker)?, id)?.then_some(name))
 }

@@ -6,6 +6,7 @@ use keyward_crypto::Keyring;
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
 
+use super::Quorum;
 use crate::diff;
 
 /// The most bytes of the difference that an approver is shown. Exceeding the limit gives 413.
@@ -18,6 +19,7 @@ pub struct Change {
     before: String,
     after: String,
     pub(super) secret: Option<(Id, String)>,
+    pub(super) quorum: Quorum,
     hidden: Sha256,
 }
 
@@ -27,7 +29,15 @@ impl Change {
     pub fn new(object: &'static str, summary: impl Into<String>) -> Self {
         let before = String::new();
         let after = String::new();
-        Self { object, summary: summary.into(), before, after, secret: None, hidden: Sha256::new() }
+        Self {
+            object,
+            summary: summary.into(),
+            before,
+            after,
+            secret: None,
+            quorum: Quorum::default(),
+            hidden: Sha256::new(),
+        }
     }
 
     /// Sets the object's text before and after the change. Approvers see both, so neither may hold a secret.
@@ -41,6 +51,12 @@ impl Change {
     pub fn bound_to(mut self, bytes: &[u8]) -> Self {
         add_field(&mut self.hidden, bytes);
         self
+    }
+
+    /// Asks for more approvals than the team has set. The previous release would ignore them.
+    #[must_use]
+    pub fn needing(self, quorum: Quorum) -> Self {
+        Self { quorum, ..self }.bound_to(&[quorum.is_sensitive.into(), quorum.has_unknown_author.into()])
     }
 
     /// Names the secret or folder that changes. Only those who may read its metadata see the request.

@@ -12,7 +12,7 @@ use keyward_model::Timestamp;
 use keyward_notifications::Notification;
 use keyward_state::Draft;
 
-use super::request::{ChangeRequest, Event, Status, WAIT_S, approvals_needed};
+use super::request::{ChangeRequest, Event, Status, WAIT_S};
 use super::rows::{self, REQUESTS};
 use crate::approver::{self, CHANGES_PATH};
 use crate::kind::OpenRequest;
@@ -217,7 +217,7 @@ impl<'a> Viewer<'a> {
             summary: proposal.summary.clone(),
             details,
             approvals: approvals.describe(),
-            approvals_needed: approvals_needed(&mut self.state)?,
+            approvals_needed: request.approvals_needed(&mut self.state)?,
             created_at: request.created.rfc3339(),
             deadline: status.is_open().then(|| request.deadline.rfc3339()),
             sha256: proposal.sha256.clone(),

@@ -7,6 +7,7 @@ use keyward_model::{Id, Timestamp, Ulid};
 use keyward_notifications::Notification;
 use serde::{Deserialize, Serialize};
 
+use super::Quorum;
 use crate::approver::{CHANGES_PATH, keeps_right};
 use crate::kind::state_conflict;
 use crate::{Approvals, Person, Settings, State};
@@ -22,6 +23,8 @@ pub(super) struct Proposal {
     pub(super) summary: String,
     /// The mount and the path of the secret or folder that it names.
     pub(super) secret: Option<(Id, String)>,
+    #[serde(default, skip_serializing_if = "Quorum::is_default")]
+    pub(super) quorum: Quorum,
     /// In hex.
     pub(super) sha256: String,
 }
@@ -100,8 +103,14 @@ impl ChangeRequest {
         self.end.is_none() && now < self.deadline
     }
 
+    /// Those of whom an approver must be independent. The further approval of an unknown author covers an approver who
+    /// could have acted as the machine.
     pub(super) fn authors(&self) -> &[Person] {
-        std::slice::from_ref(&self.proposal.author)
+        if self.proposal.quorum.has_unknown_author { &[] } else { std::slice::from_ref(&self.proposal.author) }
+    }
+
+    pub(super) fn approvals_needed(&self, state: &mut impl State) -> Result<u32, Refusal> {
+        Ok(self.proposal.quorum.needed(&Settings::load(state)?))
     }
 
     /// The request without the approvals of those who have lost their right while it is open.
@@ -121,7 +130,7 @@ impl ChangeRequest {
         Ok(match self.end {
             Some((status, _)) => status,
             None if !self.is_open(state.time()) => Status::Lapsed,
-            None if self.counting(state)?.count() >= approvals_needed(state)? => Status::Approved,
+            None if self.counting(state)?.count() >= self.approvals_needed(state)? => Status::Approved,
             None => Status::Pending,
         })
     }
@@ -142,11 +151,6 @@ impl ChangeRequest {
             .field("object", object)
             .field("summary", if secret.is_none() { summary.as_str() } else { "" })
     }
-}
-
-/// A request that is left from before approvals were turned off still needs one to count as approved.
-pub(super) fn approvals_needed(state: &mut impl State) -> Result<u32, Refusal> {
-    Ok(Settings::load(state)?.approvals.max(1))
 }
 
 #[cfg(test)]
