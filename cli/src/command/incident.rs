@@ -163,10 +163,10 @@ pub(crate) struct Open {
 /// Arguments of `offboard`.
 #[derive(Args)]
 #[command(
-    after_help = "Exits with 3 while a credential that the person made for a service needs -successor or -end.\n\nExample:\n  keyward offboard alice -successor=bob"
+    after_help = "Exits with 3 while a credential that the person made for a service needs -successor or -end, or a schedule or egress rule of theirs has no successor.\n\nExample:\n  keyward offboard alice -successor=bob"
 )]
 pub(crate) struct Offboard {
-    /// The person who takes over the schedules, service tokens, secret ids and servers' certificates
+    /// The person who takes over the schedules, egress rules, service tokens, secret ids and servers' certificates
     #[arg(long, value_name = "NAME")]
     successor: Option<String>,
     #[command(flatten)]

@@ -5,6 +5,7 @@ mod trust;
 use std::sync::Arc;
 
 use keyward_api::error::Code;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_approvals::administration::Administrator;
 use keyward_core::error::Message;
 use keyward_core::error::Refusal;
@@ -367,9 +368,15 @@ pub(super) async fn write<T: Entry>(
     context.write_with_response(decide, |(warnings, own)| Ok(ApiResponse::with_warnings(warnings).and_warn(own))).await
 }
 
-/// Refuses a guarded request for any of `harms`. Vault's clients get them as warnings, which this returns.
+/// Refuses a guarded request for the harm that it has not accepted. Each of `harms` is a role that admits strangers.
+/// Vault's clients get them as warnings, which this returns.
 pub(super) fn refuse_if_guarded(context: &Context<'_>, harms: Vec<String>) -> Result<Vec<String>, Refusal> {
-    if context.request.is_guarded() { Refusal::unless_harmless(harms).map(|()| Vec::new()) } else { Ok(harms) }
+    if !context.request.is_guarded() {
+        return Ok(harms);
+    }
+
+    let findings = harms.into_iter().map(|text| Finding::new(HarmKind::Exposes, text)).collect();
+    Refusal::unless_accepted(&context.request.accepted(), findings).map(|()| Vec::new())
 }
 
 /// The placements of all entries of the request's mount.

@@ -42,7 +42,7 @@ pub struct Open {
     pub reason: Option<String>,
     /// Whether the principal leaves, and nothing is known to have leaked.
     pub offboard: bool,
-    /// With `offboard`: the person who takes over schedules and the credentials of services.
+    /// With `offboard`: the person who takes over schedules, egress rules and the credentials of services.
     pub successor: Option<String>,
     /// Disables the secret's current version instead of rotating it.
     pub disable: bool,

@@ -49,6 +49,21 @@ pub struct Summary {
     pub restrictions: Option<Value>,
     /// The `until` that the newest was given, also if it has ended.
     pub chosen_end: Option<Timestamp>,
+    /// The end that a replacement must keep. One that the role's own settings give does not count.
+    pub own_end: Option<Timestamp>,
+    /// The life of each.
+    pub uses: Vec<Use>,
+}
+
+/// The life of one secret ID.
+#[derive(Debug)]
+pub struct Use {
+    /// The time at which it was made.
+    pub created: Timestamp,
+    /// Its end.
+    pub end: Option<Timestamp>,
+    /// Its last recorded login.
+    pub last_login: Option<Timestamp>,
 }
 
 /// The end of a secret ID that is in use.
@@ -86,18 +101,33 @@ pub fn summary(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Summ
     let has_logged_in = alias.is_some_and(|alias| !alias.metadata.is_empty());
     let now = worker.app.barrier.effective_now();
 
+    let chosen_end = newest
+        .filter(|secret| secret.rotation == Some(RotationPart::New) && role.secret_id_ttl_s == 0)
+        .and_then(|secret| secret.expires);
+    let present = valid.iter().find(|secret| secret.rotation != Some(RotationPart::Old));
+    let use_of = |secret: &SecretId| Use {
+        created: secret.created,
+        end: secret.expires,
+        last_login: secret.logins.map(|logins| logins.last),
+    };
+
     Ok(Some(Summary {
         count: valid.len(),
         last_end: valid.first().and_then(|secret| secret.expires),
         next_stop: if has_logged_in { next_stop(mount, &role, &valid, now) } else { None },
         has_stopped: has_logged_in && valid.is_empty(),
         has_long_ttl: role.secret_id_ttl_s > SHORT_LIFE_S && role.secret_id_uses == 0,
-        has_batch_tokens: role.token.kind.resolve(mount.token_type.as_deref()) == Kind::Batch,
+        has_batch_tokens: has_batch_tokens(mount, &role),
         restrictions: valid.iter().max_by_key(|secret| secret.created).or(newest).map(restrictions),
-        chosen_end: newest
-            .filter(|secret| secret.rotation == Some(RotationPart::New) && role.secret_id_ttl_s == 0)
-            .and_then(|secret| secret.expires),
+        chosen_end,
+        own_end: present.map_or(chosen_end, |secret| own_end(mount, &role, secret)),
+        uses: valid.iter().map(use_of).collect(),
     }))
+}
+
+/// Whether an AppRole of this mount has this role ID.
+pub fn has_role_id(worker: &Worker, mount: &Mount, role_id: &str) -> Result<bool, Refusal> {
+    Ok(rows::role_by_id(&mut Applied::of(worker)?, mount.id, role_id)?.is_some())
 }
 
 /// In one command, ends the secret ID with the accessor `new` by `until`, and all others of its role by `others_until`.
@@ -170,19 +200,29 @@ pub async fn end_batch_tokens(
 
 /// Whether a login at `now` changes what is known about the use of a secret ID.
 pub(super) fn must_record_login(mount: &Mount, role: &Role, secret: &SecretId, now: Timestamp) -> bool {
-    if !records_logins(mount, role, secret) {
+    // A login for a batch token writes nothing, so that a read replica can serve it alone.
+    if has_batch_tokens(mount, role) {
         return false;
     }
     let Some(logins) = secret.logins else { return true };
 
-    let is_outdated = secret.expires.is_some() && logins.last.plus_seconds(RECORD_INTERVAL_S) <= now;
-    is_outdated || secret.rotation == Some(RotationPart::Old)
+    logins.last.plus_seconds(RECORD_INTERVAL_S) <= now || secret.rotation == Some(RotationPart::Old)
 }
 
+/// Whether every release records the first login with a secret ID, so that one without a record is unused.
 fn records_logins(mount: &Mount, role: &Role, secret: &SecretId) -> bool {
-    // A login for a batch token writes nothing, so that a read replica can serve it alone.
-    let is_batch = role.token.kind.resolve(mount.token_type.as_deref()) == Kind::Batch;
-    !is_batch && (secret.rotation.is_some() || lifetime_s(secret) > SHORT_LIFE_S)
+    !has_batch_tokens(mount, role) && (secret.rotation.is_some() || lifetime_s(secret) > SHORT_LIFE_S)
+}
+
+fn has_batch_tokens(mount: &Mount, role: &Role) -> bool {
+    role.token.kind.resolve(mount.token_type.as_deref()) == Kind::Batch
+}
+
+/// The end of a secret ID, unless it has that from its role.
+fn own_end(mount: &Mount, role: &Role, secret: &SecretId) -> Option<Timestamp> {
+    let is_shortened =
+        secret.rotation == Some(RotationPart::New) && lifetime_s(secret) < role.secret_id_ttl_s.min(mount.max_lease());
+    secret.expires.filter(|_| role.secret_id_ttl_s == 0 || is_shortened)
 }
 
 /// `valid` starts with the one that lasts longest. Each counts as in use until a longer one has come into use after

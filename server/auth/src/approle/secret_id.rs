@@ -51,7 +51,7 @@ pub(super) struct SecretId {
     /// The origins of the caller who made it, and then its own id. Its tokens inherit them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<Id>,
-    /// Its logins, if a deadline depends on them. Earlier releases did not record them.
+    /// Its logins. Earlier releases recorded them only if a deadline depended on them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logins: Option<LoginTimes>,
     /// Its part in the last rotation of its machine.

@@ -118,6 +118,18 @@ pub fn find_with_former(worker: &Worker, text: &str) -> Result<Vec<Party>, Refus
     Ok(found)
 }
 
+/// The machines that lists show under the name of an AppRole that was deleted. It reads all aliases, and is empty if
+/// the name means somebody now.
+pub fn find_by_deleted_role(worker: &Worker, name: &str) -> Result<Vec<Party>, Refusal> {
+    let mut found = Vec::new();
+    if is_valid_name(name) && find(worker, name)?.is_empty() {
+        for id in directory::entities_with_approle(worker, name)? {
+            found.extend(of_id(worker, id)?.filter(|party| !party.removed && party.name.eq_ignore_ascii_case(name)));
+        }
+    }
+    Ok(found)
+}
+
 /// The valid token that a text means.
 pub fn token(worker: &Worker, text: &str) -> Result<Option<Arc<Session>>, Refusal> {
     worker.session_by_accessor(accessor(text))

@@ -24,7 +24,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_egress::rule::{self, Mismatch, Target};
 use keyward_model::secret_uri::{SecretUri, URI_BYTES_MAX};
 
-pub use self::change::change;
+pub use self::change::{change, hand_over};
 pub use self::endpoints::{AUDIT_OBJECT, ENDPOINTS};
 use self::rows::StoredList;
 pub use self::rows::forget_mount;

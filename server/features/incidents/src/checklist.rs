@@ -123,6 +123,11 @@ fn of_item(record: &Record, id: &str, item: &Item) -> Row {
     let remark = item.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
     let mut row = Row::new(id.to_owned(), RowKind::Login, title, String::new());
 
+    if crate::inventory::lacks_author(item) {
+        let detail = "it has stopped with its author: hand it over, or remove it".to_owned();
+        return Row { detail, actions: vec![Action::HandOver, Action::Accept], ..row };
+    }
+
     let is_kept = review::kept_id(item).is_some();
     if !is_kept && !item.state.is_exposed() {
         let reason = if item.state == ItemState::HandedOver { format!("handed over{remark}") } else { String::new() };

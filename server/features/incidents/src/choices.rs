@@ -11,7 +11,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_model::Id;
 
-use crate::inventory::{self, SCHEDULE, Scope};
+use crate::inventory::{self, Scope, setting_kind};
 use crate::shared::{self, Choice};
 use crate::successor::Successor;
 use crate::update::{BlockWrite, Update};
@@ -36,8 +36,8 @@ pub(crate) async fn end(context: &Context<'_>, id: &str) -> Result<Incident, Ref
     update.record.require_block_right(context)?;
 
     let (items, credentials) = choose(context, &mut update, &request.items, &Choice::End).await?;
-    if items.iter().any(|item| item.kind == SCHEDULE) {
-        return Err(Refusal::malformed("an incident stops a schedule only by its block: remove the schedule itself"));
+    if let Some(Item { kind, .. }) = items.iter().find(|item| setting_kind(item).is_some()) {
+        return Err(Refusal::malformed(format!("an incident stops this only by its block: remove the {kind} itself")));
     }
 
     let step = update.describe(&format!("ended shared items ({})", items.len()));
@@ -52,9 +52,9 @@ pub(crate) async fn keep(context: &Context<'_>, id: &str) -> Result<Incident, Re
     let successor = Successor::of(context, request.successor.as_deref(), &update.record.principal).await?;
     let choice = successor.as_ref().map_or(Choice::Keep, |it| Choice::HandOver(it.name.clone()));
     let (items, credentials) = choose(context, &mut update, &request.items, &choice).await?;
-    let schedules: Vec<&Item> = items.iter().filter(|item| item.kind == SCHEDULE).collect();
-    if !schedules.is_empty() && successor.is_none() {
-        return Err(Refusal::malformed(shared::SCHEDULE_NEEDS_SUCCESSOR));
+    let settings: Vec<&Item> = items.iter().filter(|item| setting_kind(item).is_some()).collect();
+    if !settings.is_empty() && successor.is_none() {
+        return Err(Refusal::malformed(shared::SETTING_NEEDS_SUCCESSOR));
     }
 
     let block = &mut update.record.principal.block;
@@ -84,8 +84,8 @@ pub(crate) async fn keep(context: &Context<'_>, id: &str) -> Result<Incident, Re
     update.commit(&step, &[], write).await?;
 
     if let Some(successor) = &successor {
-        for schedule in schedules {
-            Box::pin(hand_over(&mut update, schedule, successor)).await?;
+        for setting in settings {
+            Box::pin(hand_over(&mut update, setting, successor)).await?;
         }
     }
 
@@ -94,12 +94,14 @@ pub(crate) async fn keep(context: &Context<'_>, id: &str) -> Result<Incident, Re
     update.show().await
 }
 
-async fn hand_over(update: &mut Update<'_>, schedule: &Item, successor: &Successor) -> Result<(), Refusal> {
+async fn hand_over(update: &mut Update<'_>, setting: &Item, successor: &Successor) -> Result<(), Refusal> {
     let tables = update.run.worker.tables()?;
-    let (mount, path) = tables.mounts.resolve(&schedule.name).ok_or(Refusal::Absent)?;
-    let request = contain::hand_over(&update.run, &update.record, (mount, path), Some(&successor.author)).await?;
-    for item in update.record.lists.items.iter_mut().filter(|item| item.id == schedule.id) {
+    let (kind, (mount, path)) =
+        setting_kind(setting).zip(tables.mounts.resolve(&setting.name)).ok_or(Refusal::Absent)?;
+    let request = contain::hand_over(&update.run, &update.record, (kind, mount, path), Some(&successor.author)).await?;
+    for item in update.record.lists.items.iter_mut().filter(|item| item.id == setting.id) {
         item.state = ItemState::HandedOver;
+        item.detail = None;
         item.request_id = Some(request.to_uuid());
     }
     update.run.save_lists(&update.record).await
@@ -124,7 +126,7 @@ async fn choose(
         let earlier = record.progress.choices.insert(id.clone(), choice.clone());
         let applies = |item: &&Item| match choice {
             Choice::End => !shared::is_untraced(item),
-            _ if item.kind == SCHEDULE => item.state != ItemState::HandedOver,
+            _ if setting_kind(item).is_some() => item.state != ItemState::HandedOver,
             _ => item.state != ItemState::Ended && earlier != Some(Choice::End),
         };
 

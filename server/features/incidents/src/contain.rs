@@ -14,6 +14,8 @@ use keyward_api::secret_changes::DisableRequest;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::author::Author;
+use keyward_core::pipeline::author::settings::SettingKind;
+use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::escaped;
@@ -158,7 +160,15 @@ fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
         left.push((index, end));
     }
 
-    for (item, _) in items.iter_mut().zip(counts).filter(|(item, count)| *count == 0 && item.state.is_exposed()) {
+    for (item, _) in items.iter_mut().zip(counts).filter(|(_, count)| *count == 0) {
+        // Somebody has set it again, or has removed it.
+        if inventory::lacks_author(item) {
+            item.detail = None;
+        }
+        if !item.state.is_exposed() {
+            continue;
+        }
+
         item.expires = item.expires.take().filter(|_| item.kind != REPLICA);
         let lasts = item.expires.as_deref().is_some_and(|end| end >= now);
         (item.state, item.detail) = (if lasts { ItemState::Irrevocable } else { ItemState::Ended }, None);
@@ -186,9 +196,9 @@ async fn end_all(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> R
                 (sent.map(|(request, _)| request), format!("{method} {path}: "))
             }
             End::Key(secret, version) => (Box::pin(disable::key(run, record, *secret, *version)).await, String::new()),
-            End::HandOver(mount, path) => {
+            End::HandOver(kind, mount, path) => {
                 let successor = record.progress.successor.as_ref();
-                (Box::pin(hand_over(run, record, (mount, path), successor)).await, String::new())
+                (Box::pin(hand_over(run, record, (*kind, mount, path), successor)).await, String::new())
             }
             _ => continue,
         };
@@ -263,7 +273,7 @@ async fn remove_tokens(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]
 pub(crate) async fn hand_over(
     run: &Run<'_>,
     record: &Record,
-    (mount, path): (&Arc<Mount>, &str),
+    (kind, mount, path): (SettingKind, &Arc<Mount>, &str),
     successor: Option<&Author>,
 ) -> Result<Id, Refusal> {
     let successor = successor.ok_or_else(|| Refusal::internal("there is no successor"))?;
@@ -275,8 +285,17 @@ pub(crate) async fn hand_over(
 
     let is_leaving = |author: &Author| record.principal.block.covers(&author.origins(&tables.mounts), author.issued());
     let caller = run.caller.authorizer(worker, &request, &audit);
-    worker
-        .consult(&request, async || schedules::hand_over(caller, (mount, path), &is_leaving, successor).await)
-        .await?;
+    match kind {
+        SettingKind::Schedule => {
+            let attempt = async || schedules::hand_over(caller, (mount, path), &is_leaving, successor).await;
+            worker.consult(&request, attempt).await?;
+        }
+        SettingKind::EgressRules => {
+            let hand_over = Registry::of(&worker.app).egress_hand_over.ok_or(Refusal::Absent)?;
+            worker
+                .consult(&request, async || hand_over(caller, (&**mount, path), &is_leaving, successor).await)
+                .await?;
+        }
+    }
     Ok(request.id)
 }

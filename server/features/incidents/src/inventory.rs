@@ -12,7 +12,7 @@ use http::Method;
 use keyward_api::approvals::Answer;
 use keyward_api::break_glass::Comment;
 use keyward_api::grants::RevocationQuery;
-use keyward_api::incidents::ItemState;
+use keyward_api::incidents::{Item, ItemState, Kind};
 use keyward_api::route::EncodedRequest;
 use keyward_api::routes::approvals::REJECT_REQUEST;
 use keyward_api::routes::break_glass::CLOSE_EMERGENCY_ACCESS;
@@ -23,15 +23,14 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::token::{self, Session, TokenKind};
 use keyward_core::pipeline::author::Author;
+use keyward_core::pipeline::author::settings::{self, SettingKind};
 use keyward_core::pipeline::certificates::{Certificates, Enrolment};
-use keyward_core::rows::{RowWalk, decode, works};
+use keyward_core::rows::RowWalk;
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::{Mount, MountTable};
 use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::principal::{DENY_PATH, REVOKE_PATH, counted_name};
@@ -44,8 +43,10 @@ use crate::{certificates, copies, declared, gaps};
 const PAGE_ROWS: usize = 256;
 /// The most characters of an item's name, which the principal may have chosen.
 const NAME_CHARS_MAX: usize = 1100;
-pub(crate) const SCHEDULE: &str = "schedule";
-pub(crate) const EGRESS_LIST: &str = "egress rule list";
+const SCHEDULE: &str = "schedule";
+const EGRESS_LIST: &str = "egress rule list";
+/// The detail of a setting of somebody who leaves, for as long as it has no other author.
+const NO_AUTHOR: &str = "nobody has taken it over";
 
 /// One thing. Those of one kind and name form an item.
 pub(crate) struct Holding {
@@ -82,8 +83,8 @@ pub(crate) enum End {
     /// The block alone ends it.
     Block,
     Expiry,
-    /// This schedule gets the successor as its author.
-    HandOver(Arc<Mount>, String),
+    /// This setting gets the successor as its author.
+    HandOver(SettingKind, Arc<Mount>, String),
     /// It is kept or handed over.
     Spared,
 }
@@ -110,21 +111,6 @@ struct Scan<'a> {
     wrapped_until: Option<Timestamp>,
     now: Timestamp,
     found: Inventory,
-}
-
-/// The members that the rows of schedules and of egress rules share.
-#[derive(Deserialize)]
-struct Setting {
-    mount: Id,
-    path: String,
-    author: Author,
-    #[serde(default)]
-    kept: Vec<EarlierAuthor>,
-}
-
-#[derive(Deserialize)]
-struct EarlierAuthor {
-    author: Author,
 }
 
 pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Result<Inventory, Refusal> {
@@ -197,9 +183,22 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
     scan.found.gaps.extend(RemovedMounts::all(worker)?.iter().filter_map(|removed| removed.gap(block, now)));
     scan.requests()?;
     scan.found.holdings.extend(declared::holdings(worker, block).await?);
-    scan.settings(SCHEDULE, works::SCHEDULES).await?;
-    scan.settings(EGRESS_LIST, works::EGRESS_RULES).await?;
+    scan.settings().await?;
     Ok(scan.found)
+}
+
+/// The kind of an item that applies in its author's name; `None` for any other.
+pub(crate) fn setting_kind(item: &Item) -> Option<SettingKind> {
+    match item.kind.as_str() {
+        SCHEDULE => Some(SettingKind::Schedule),
+        EGRESS_LIST => Some(SettingKind::EgressRules),
+        _ => None,
+    }
+}
+
+/// Whether an item is a setting that an offboarding has stopped, and that still waits for another author.
+pub(crate) fn lacks_author(item: &Item) -> bool {
+    setting_kind(item).is_some() && item.state == ItemState::Ended && item.detail.is_some()
 }
 
 /// Whether the containment has removed all tokens that matter. The block admits no new ones.
@@ -550,29 +549,21 @@ impl Scan<'_> {
     }
 
     /// Finds the settings that apply in the principal's name.
-    async fn settings(&mut self, kind: &str, prefix: &[u8]) -> Result<(), Refusal> {
+    async fn settings(&mut self) -> Result<(), Refusal> {
         let tables = self.worker.tables()?;
+        let block = self.block;
+        let is_theirs =
+            |author: &Author| Ok(block.covers(&author.origins(&tables.mounts), author.issued()).then_some(()));
 
-        // The schedules of a secret's keys are one item.
-        let mut listed = HashSet::new();
-        let mut rows =
-            RowWalk::new(self.worker, Table::Works, prefix, |keys, row| Ok(open(keys, Table::Works, &row)?.body));
-        while let Some(body) = rows.next().await? {
-            let Setting { mount, path, author, kept } = decode(body.expose())?;
-            let mut authors = kept.iter().map(|earlier| &earlier.author).chain([&author]);
+        for setting in settings::find(self.worker, &is_theirs).await? {
+            let name = setting.name();
+            let kind = if setting.kind == SettingKind::Schedule { SCHEDULE } else { EGRESS_LIST };
+            let is_shared = self.record.progress.successor.is_none();
+            let end = if is_shared { End::Block } else { End::HandOver(setting.kind, setting.mount, setting.path) };
 
-            // The egress rules of a single secret do not depend on their author.
-            if (kind == SCHEDULE || path.is_empty() || path.ends_with('/'))
-                && authors.any(|author| self.block.covers(&author.origins(&tables.mounts), author.issued()))
-                && let Some(mount) = tables.mounts.by_id(mount)
-                && listed.insert((mount.id, path.clone()))
-            {
-                let name = format!("{}{path}", mount.path);
-                let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
-                let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
-                let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name));
-                self.found.holdings.push(Holding { is_shared, shared, ..Holding::new(kind, &name, end) });
-            }
+            let shared = Some(SharedItem::setting(setting.kind, &name));
+            let detail = (is_shared && self.record.summary.kind == Kind::Offboarding).then(|| NO_AUTHOR.to_owned());
+            self.found.holdings.push(Holding { is_shared, detail, shared, ..Holding::new(kind, &name, end) });
         }
 
         Ok(())

@@ -86,7 +86,7 @@ pub(crate) struct Progress {
     pub(crate) mentions: BTreeMap<String, Timestamp>,
     /// The caller in whose name the containment continues.
     pub(crate) responder: Option<Author>,
-    /// The new author of the schedules.
+    /// The new author of the schedules and egress rules.
     pub(crate) successor: Option<Author>,
     /// The decisions about shared items, by their ids.
     pub(crate) choices: BTreeMap<String, Choice>,

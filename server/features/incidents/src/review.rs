@@ -17,7 +17,7 @@ use keyward_policy::Operation;
 use serde_json::Value;
 
 use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
-use crate::inventory::SCHEDULE;
+use crate::inventory::setting_kind;
 use crate::record::{self, Record};
 use crate::run::Run;
 use crate::shared::{self, Choice};
@@ -165,9 +165,9 @@ pub(crate) fn reopen_changes(record: &mut Record) {
     record.lists.confirmed.iter_mut().filter(|id| changes.contains(&**id)).for_each(String::clear);
 }
 
-/// A schedule that was handed over gives its former author nothing.
+/// A setting that was handed over gives its former author nothing.
 pub(crate) fn kept_id(item: &Item) -> Option<&String> {
-    item.id.as_ref().filter(|_| item.state == ItemState::HandedOver && item.kind != SCHEDULE)
+    item.id.as_ref().filter(|_| item.state == ItemState::HandedOver && setting_kind(item).is_none())
 }
 
 /// Only the changes that other lists follow are exempt, so a new kind of object needs a review.

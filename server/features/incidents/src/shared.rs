@@ -7,18 +7,20 @@ use std::collections::HashSet;
 use keyward_api::incidents::{Item, ItemState, Kind};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
+use keyward_core::pipeline::author::settings::SettingKind;
 use keyward_core::pipeline::certificates::{Certificate, KeyHolder};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::certificates;
-use crate::inventory::{self, End, Holding, SCHEDULE};
+use crate::inventory::{self, End, Holding};
 use crate::record::Record;
 
 /// The most credentials that an incident keeps or lists one by one, and the most choices that it stores.
 pub(crate) const SHARED_MAX: usize = 1000;
-pub(crate) const SCHEDULE_NEEDS_SUCCESSOR: &str = "a schedule acts in a person's name, so it needs a `successor`";
+pub(crate) const SETTING_NEEDS_SUCCESSOR: &str =
+    "a schedule or egress rule acts in a person's name, so it needs a `successor`";
 
 pub(crate) struct SharedItem {
     pub(crate) id: Id,
@@ -33,7 +35,8 @@ enum Form {
         origins: Vec<Id>,
     },
     Certificate(KeyHolder),
-    Schedule,
+    /// A schedule, or the egress rules of a folder.
+    Setting,
 }
 
 /// The operator's decision about a shared item.
@@ -57,8 +60,10 @@ impl SharedItem {
         Self { id: origins::of_accessor(&certificate.serial), created, form: Form::Certificate(certificate.key_holder) }
     }
 
-    pub(crate) fn schedule(path: &str) -> Self {
-        Self { id: origins::of_accessor(path), created: None, form: Form::Schedule }
+    pub(crate) fn setting(kind: SettingKind, path: &str) -> Self {
+        // A folder may have both kinds, and no path begins with a slash.
+        let prefix = if kind == SettingKind::Schedule { "" } else { "/egress/" };
+        Self { id: origins::of_accessor(&format!("{prefix}{path}")), created: None, form: Form::Setting }
     }
 
     pub(crate) const fn is_credential(&self) -> bool {
@@ -82,7 +87,7 @@ impl SharedItem {
             Form::Certificate(KeyHolder::ThisServer) => true,
             Form::Certificate(KeyHolder::Requester) => false,
             Form::Certificate(KeyHolder::Service) | Form::Credential { .. } => is_departure || is_earlier,
-            Form::Schedule => has_successor,
+            Form::Setting => has_successor,
         }
     }
 }
@@ -135,8 +140,8 @@ async fn spare_credentials(worker: &Worker, record: &mut Record) -> Result<Optio
             _ if !shared.is_wanted(record, &id) => {}
             Form::Credential { .. } if record.progress.choices.contains_key(&id) => spared.insert(0, shared.id),
             Form::Credential { .. } => spared.push(shared.id),
-            Form::Schedule if !has_successor => return Err(Refusal::malformed(SCHEDULE_NEEDS_SUCCESSOR)),
-            Form::Schedule | Form::Certificate(_) => {}
+            Form::Setting if !has_successor => return Err(Refusal::malformed(SETTING_NEEDS_SUCCESSOR)),
+            Form::Setting | Form::Certificate(_) => {}
         }
     }
 
@@ -176,8 +181,8 @@ pub(crate) fn apply(worker: &Worker, record: &mut Record, holdings: &mut Vec<Hol
                 holding.name.clone_from(name);
             }
             Form::Certificate(_) if shared.is_wanted(record, &id) => holding.end = End::Spared,
-            Form::Schedule if !shared.is_wanted(record, &id) => holding.end = End::Block,
-            Form::Certificate(_) | Form::Schedule => {}
+            Form::Setting if !shared.is_wanted(record, &id) => holding.end = End::Block,
+            Form::Certificate(_) | Form::Setting => {}
         }
 
         listed.insert(id.clone());
@@ -186,7 +191,8 @@ pub(crate) fn apply(worker: &Worker, record: &mut Record, holdings: &mut Vec<Hol
 
     // A kept certificate ends once the inventory lacks it. A spared credential does not, since its tokens outlast it.
     let spared = spared.iter().map(|id| item_id(worker, *id)).collect::<Result<HashSet<_>, _>>()?;
-    for item in record.lists.items.iter_mut().filter(|it| it.state == ItemState::HandedOver && it.kind != SCHEDULE) {
+    let is_kept = |item: &Item| item.state == ItemState::HandedOver && inventory::setting_kind(item).is_none();
+    for item in record.lists.items.iter_mut().filter(|item| is_kept(item)) {
         item.detail = None;
         if !is_untraced(item) && item.id.as_ref().is_some_and(|id| !spared.contains(id)) {
             item.state = ItemState::Pending;

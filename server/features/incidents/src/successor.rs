@@ -15,7 +15,7 @@ use crate::principal::{self, Principal};
 pub(crate) struct Successor {
     pub(crate) name: String,
     pub(crate) entity: Id,
-    /// The new author of schedules.
+    /// The new author of schedules and egress rules.
     pub(crate) author: Author,
 }
 
@@ -31,7 +31,7 @@ impl Successor {
         let found = principal::find(context, &name).await?.ok_or_else(unfit)?;
         let entity = found.entity.filter(|id| leaving.entity != Some(*id)).ok_or_else(unfit)?;
 
-        // The schedules will act with the successor's rights.
+        // The schedules and egress rules will act with the successor's rights.
         if context.session()?.token.entity != Some(entity)
             && let Some(path) = &found.login_path
             && !context.rights()?.allows(Operation::Update, path)

@@ -18,8 +18,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Id;
 use keyward_model::secret_uri::covers;
+use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
@@ -69,21 +69,26 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     require_read(context)?;
     worker.check_may_administer(context.session()?)?;
     let now = worker.app.barrier.effective_now();
-    let until = wanted.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
+    let given_end = wanted.until.as_deref().map(|text| until::parse_or_never(text, now)).transpose()?;
     let given_purposes = wanted.purpose.as_deref().map(|list| purposes::parse(list, wanted.level)).transpose()?;
     let party = names::resolve(worker, &wanted.who)?;
     let target = Target::of(worker, &wanted.path, wanted.level)?;
     target.check_purposes(given_purposes.as_deref().unwrap_or_default())?;
     target.check_name(&mut steps).await?;
 
-    let mut rule = Rule::new(members::ensure_entity(&steps, &party).await?, &target, until);
+    let holder = members::ensure_entity(&steps, &party).await?;
+    let own = entries_of(worker, &format!("id:{holder}")).await?;
+    let earlier: Vec<_> = own.entries.iter().filter(|other| is_at(other, wanted.level, &wanted.path)).collect();
+    let until = match given_end {
+        Some(end) => end,
+        None => kept_end(&mut steps, &earlier)?,
+    };
+
+    let mut rule = Rule::new(holder, &target, until);
     let entry = rule.entry(worker, None, &rule.document_name(context)?)?;
     let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
-    // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
     context.name_object(ALLOW_ACCESS.declaration.path, &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
-    let own = entries_of(worker, &entry.principal).await?;
-    let earlier: Vec<_> = own.entries.iter().filter(|other| is_at(other, wanted.level, &wanted.path)).collect();
 
     let mut with_other_end = earlier.iter().filter(|other| other.until != entry.until);
     if let Some(end) = with_other_end.find_map(|other| other.until.as_ref()) {
@@ -116,6 +121,30 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         steps.notes.push(format!("{surprise}: see `keyward access show {}`", entry.who));
     }
     respond(&ALLOW_ACCESS, &EntryResult { entry, pending, absent: false, still_allowed: false, notes: steps.notes })
+}
+
+/// The end of an entry that is allowed again without one. Borrowed access has an end of its own, which does not count.
+fn kept_end(steps: &mut Steps<'_>, earlier: &[&Entry]) -> Result<Option<Timestamp>, Refusal> {
+    let context = steps.context;
+    let tables = context.worker.tables()?;
+    let mut latest = None;
+    for entry in earlier {
+        if let Some(rule) = Rule::stored(context.worker, &tables, &entry.document)?
+            && rule.document_name(context)? == entry.document
+        {
+            latest = latest.max(Some(rule.end()));
+        }
+    }
+
+    let Some(end) = latest.filter(|end| *end != Timestamp::MAX) else { return Ok(None) };
+    if end <= context.worker.app.barrier.effective_now() {
+        return Err(Refusal::malformed(format!(
+            "this entry ended at {}: give its new end with -until, or -until=never",
+            end.rfc3339()
+        )));
+    }
+    steps.notes.push(format!("the entry keeps its end, {}: -until=never lifts it", end.rfc3339()));
+    Ok(Some(end))
 }
 
 /// Says how other rules and policies change the effect of a new entry.
@@ -163,6 +192,9 @@ async fn principal_named(worker: &Worker, who: &str) -> Result<String, Refusal> 
     match names::resolve(worker, who) {
         Ok(party) => Ok(party.reference()),
         Err(refusal) => {
+            if let [machine] = names::find_by_deleted_role(worker, who)?.as_slice() {
+                return Ok(machine.reference());
+            }
             let left = entries_of(worker, who).await?;
             if left.entries.is_empty() { Err(refusal) } else { Ok(who.to_owned()) }
         }

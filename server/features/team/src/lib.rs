@@ -22,7 +22,7 @@ use keyward_auth::userpass::invitation;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
 use keyward_core::pipeline::declared::respond;
-use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, SYS_QUERY, Safeguard};
 use keyward_core::pipeline::names::Kind;
 use keyward_model::event::EventKind;
 
@@ -159,6 +159,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
         verb: "rotate",
         handler: Handler::Async(|context, name| Box::pin(machines::approle::rotate(context, name))),
         ..admits("machine").serving(&team::ROTATE_MACHINE)
+    },
+    Endpoint {
+        name: "sys.machines.lines",
+        audit: AuditSpec::system("machine"),
+        handler: Handler::Async(|context, name| Box::pin(machines::stored::show_lines(context, name))),
+        ..SYS_QUERY.serving(&team::SHOW_MACHINE_LINES)
     },
     Endpoint {
         name: "sys.machines.branch",

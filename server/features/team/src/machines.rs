@@ -4,11 +4,13 @@ pub(crate) mod approle;
 pub(crate) mod ci;
 mod lines;
 pub(crate) mod settings;
+pub(crate) mod stored;
 
 use std::sync::Arc;
 
 use keyward_api::routes::team::ADD_MACHINE;
 use keyward_api::team::{MemberChange, MemberResult, NewMachine};
+use keyward_auth::approle::lifetime;
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::subjects::rows as subjects;
@@ -26,7 +28,7 @@ use serde_json::json;
 
 use self::ci::{Job, System};
 use self::lines::Lines;
-use crate::members::{self, Holder, RightsChange};
+use crate::members::{self, Holder, RightsChange, repetition};
 use crate::steps::Steps;
 
 /// The longest address, repository, branch or service account.
@@ -114,6 +116,10 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let mut steps = Steps::begin(context).await?;
+    if let Some(party) = repetition::existing(&steps, Kind::Machine, &machine.name)? {
+        return respond(&ADD_MACHINE, &Box::pin(stored::repeat(&mut steps, &party, &machine, lines)).await?);
+    }
+
     members::check_new(&steps, &machine.name, &machine.groups)?;
     if machine.bind {
         lines.bind(&mut steps);
@@ -127,6 +133,21 @@ pub(crate) fn was_added(worker: &Worker, party: &Party) -> Result<bool, Refusal>
     let Some(id) = party.id else { return Ok(false) };
     let entity = subjects::entity(&mut Applied::of(worker)?, id)?;
     Ok(entity.as_ref().is_some_and(names::was_added))
+}
+
+/// Whether a login's own role was deleted, or was made anew with another role id.
+pub(crate) fn has_deleted_role(worker: &Worker, party: &Party, login: &names::Login) -> Result<bool, Refusal> {
+    let Some(alias) = &login.alias else { return Ok(false) };
+    match login.mount.type_name() {
+        // An alias from Vault may differ from its role id in letter case.
+        "approle" => Ok(!lifetime::has_role_id(worker, &login.mount, alias)?
+            && login.account(worker)?.is_none_or(|role| !role.alias.eq_ignore_ascii_case(alias))),
+        // Without a role of its own, a machine may log in by any role of the method.
+        "jwt" | "kubernetes" if party.kind == Kind::Machine => {
+            Ok(login.account(worker)?.is_none() && was_added(worker, party)?)
+        }
+        _ => Ok(false),
+    }
 }
 
 /// Whether the server refuses the party's logins without a binding.

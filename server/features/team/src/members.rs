@@ -4,6 +4,7 @@ mod administrators;
 pub(crate) mod harm;
 pub(crate) mod lifecycle;
 pub(crate) mod new_name;
+pub(crate) mod repetition;
 mod rights;
 
 use keyward_api::directory::PartyQuery;
@@ -15,6 +16,7 @@ use keyward_auth::mfa;
 use keyward_auth::userpass::{invitation, user};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
+use keyward_core::identity::subjects::records::ROLE_NAME_KEY;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
@@ -116,6 +118,9 @@ pub(crate) async fn change(
 /// The person or machine with this name. A party of another kind does not make the name ambiguous.
 pub(crate) fn resolve(worker: &Worker, kind: Kind, name: &str) -> Result<Party, Refusal> {
     let mut found = names::find(worker, name)?;
+    if found.is_empty() && kind == Kind::Machine {
+        found = names::find_by_deleted_role(worker, name)?;
+    }
     found.retain(|party| party.kind == kind && !party.removed);
     if found.len() > 1 {
         return Err(Refusal::malformed(names::ambiguity(&found)));
@@ -187,15 +192,19 @@ pub(crate) async fn ensure_entity(steps: &Steps<'_>, party: &Party) -> Result<Id
         return Ok(id);
     }
 
-    let Some((mount, alias)) = party.logins.first().and_then(|login| Some((&login.mount, login.alias.as_ref()?)))
-    else {
+    let Some((login, alias)) = party.logins.first().and_then(|login| Some((login, login.alias.as_ref()?))) else {
         return Err(Refusal::malformed(format!(
             "`{}` is a role that many callers share: give it a policy, or use `keyward machine add`",
             party.name
         )));
     };
 
-    put_alias(steps, &json!({ "name": alias, "mount_accessor": mount.accessor })).await
+    let mut body = json!({ "name": alias, "mount_accessor": login.mount.accessor });
+    // The alias of an AppRole is its role id, which must not be shown as its name.
+    if let Some(role) = login.role.as_ref().filter(|_| login.mount.type_name() == "approle") {
+        body["custom_metadata"] = json!({ ROLE_NAME_KEY: role });
+    }
+    put_alias(steps, &body).await
 }
 
 pub(crate) fn result(steps: &Steps<'_>, entity: Id) -> Result<MemberResult, Refusal> {
@@ -226,7 +235,7 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
     let mut member = Member { name: party.name.clone(), id: party.id.map(|id| id.to_uuid()), ..Member::default() };
     let mut ids = Vec::from_iter(party.id);
     for login in &party.logins {
-        if !is_closed(worker, login)? {
+        if !is_closed(worker, login)? && !crate::machines::has_deleted_role(worker, party, login)? {
             member.logins.push(auth_mount_name(&login.mount).to_owned());
             member.login_types.push(login.mount.type_name().to_owned());
         }
@@ -244,6 +253,7 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
         }
     }
 
+    member.login_deleted = party.kind == Kind::Machine && member.logins.is_empty();
     crate::machines::approle::describe(worker, party, &mut member)?;
     member.needs_binding = crate::machines::needs_binding(worker, party)?;
     member.blocked = party.disabled || worker.blocks(&ids, Timestamp::MAX)?;

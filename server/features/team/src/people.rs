@@ -13,11 +13,12 @@ use keyward_core::pipeline::login::Settings;
 use keyward_core::pipeline::names::{Kind, Party};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
+use keyward_model::text::quoted;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use crate::members::{self, Holder, RightsChange};
+use crate::members::{self, Holder, RightsChange, repetition};
 use crate::sso;
 use crate::steps::Steps;
 
@@ -29,6 +30,10 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let mut steps = Steps::begin(context).await?;
+
+    if let Some(party) = repetition::existing(&steps, Kind::Person, &person.name)? {
+        return respond(&ADD_PERSON, &repeat(&mut steps, &party, &person)?);
+    }
 
     // An inviter may create an entity but no alias, and can add only an ordinary person with a password.
     let is_inviter = person.sso.is_none()
@@ -178,6 +183,36 @@ pub(crate) async fn accept(context: &Context<'_>) -> Result<ApiResponse, Refusal
 pub(crate) async fn change_password(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     password::change_own(context, &context.input(&CHANGE_PASSWORD)?).await?;
     respond(&CHANGE_PASSWORD, &())
+}
+
+/// Answers an `add` of a person who exists.
+fn repeat(steps: &mut Steps<'_>, party: &Party, wanted: &NewPerson) -> Result<MemberResult, Refusal> {
+    let member = repetition::check(steps, party, &wanted.groups)?;
+    for (is_asked, has, role, flag) in [
+        (wanted.admin, member.admin, "administrator", "-admin"),
+        (wanted.auditor, member.auditor, "auditor", "-auditor"),
+    ] {
+        if is_asked && !has {
+            return Err(repetition::lack(party, &format!("is no {role}"), flag));
+        }
+        if has && !is_asked {
+            steps.notes.push(format!("`{}` stays an {role}", party.name));
+        }
+    }
+
+    let is_at_mount = |path: &str| wanted.mount.as_ref().is_none_or(|given| given.trim_matches('/') == path);
+    let Some(address) = &wanted.sso else {
+        let mut logins = member.logins.iter().zip(&member.login_types);
+        if member.fallback.is_some() || !logins.any(|(path, kind)| kind == "userpass" && is_at_mount(path)) {
+            return Err(repetition::difference(party, "has no such login with a password: see `keyward people list`"));
+        }
+        return Ok(repetition::result(steps, member));
+    };
+
+    let Some(login) = sso::ProviderLogin::find(steps.context.worker, party, address, &is_at_mount)? else {
+        return Err(repetition::lack(party, "has another login", &format!("-sso={}", quoted(address))));
+    };
+    Ok(MemberResult { instructions: Some(login.instructions()), ..repetition::result(steps, member) })
 }
 
 /// Replaces a password with an invitation. The second factor stays, so the link alone does not open such an account.

@@ -6,9 +6,10 @@ use keyward_api::team::{MemberResult, NewPerson};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::ASSIGNMENT_KEY;
 use keyward_core::identity::subjects::rows as subjects;
-use keyward_core::pipeline::names::{self, Kind};
+use keyward_core::pipeline::names::{self, Kind, Party};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::text::quoted;
 use keyward_model::{Id, Timestamp};
@@ -57,6 +58,29 @@ impl ProviderLogin {
     /// Checks that a role of the auth method can give a login this name.
     pub(crate) async fn check_claim(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
         if self.mount.type_name() == "ldap" { Ok(()) } else { check_user_claim(steps, &self.mount, &self.alias).await }
+    }
+
+    /// The login that a person has under this name or address, at a method whose path fits.
+    pub(crate) fn find(
+        worker: &Worker,
+        person: &Party,
+        login: &str,
+        fits: &dyn Fn(&str) -> bool,
+    ) -> Result<Option<Self>, Refusal> {
+        let Some(id) = person.id else { return Ok(None) };
+        let tables = worker.tables()?;
+        for alias in subjects::aliases_of(&mut Applied::of(worker)?, id)? {
+            // The first login may have given the alias another name than the address that was added.
+            let is_meant = alias.login_names().chain(alias.address()).any(|own| own.eq_ignore_ascii_case(login));
+            if let Some(mount) = tables.mounts.by_id(alias.place.mount)
+                && is_meant
+                && alias.is_at_provider()
+                && fits(auth_mount_name(mount))
+            {
+                return Ok(Some(Self { mount: Arc::clone(mount), alias: login.to_owned() }));
+            }
+        }
+        Ok(None)
     }
 
     /// Gives this login to an entity, in place of one that it has at the same method. Any account must claim it anew.

@@ -13,6 +13,8 @@ use crate::tables::mounts::Mount;
 pub const OTHER_NAME_KEY: &str = "also_known_as";
 /// A key of an alias's custom metadata. A new value lets another account at the provider claim the alias.
 pub const ASSIGNMENT_KEY: &str = "sso_assignment";
+/// A key of the custom metadata of an AppRole's alias: the name of its role, for the time before its first login.
+pub const ROLE_NAME_KEY: &str = "role_name";
 
 /// A person or machine, independent of the auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -222,6 +224,12 @@ impl Alias {
     /// The name by which people know this login.
     pub fn login_name(&self) -> &str {
         self.login_names().next().unwrap_or("an AppRole")
+    }
+
+    /// The name of an AppRole, as its last login stated it, or else as the team's commands did. It gives no access.
+    pub fn approle_name(&self) -> Option<&str> {
+        let name = self.metadata.get(ROLE_NAME_KEY).or_else(|| self.custom_metadata.get(ROLE_NAME_KEY));
+        name.filter(|_| self.place.accessor.starts_with("auth_approle_")).map(String::as_str)
     }
 
     /// All names by which a rule can deny this login.

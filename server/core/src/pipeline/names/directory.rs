@@ -231,6 +231,20 @@ pub(super) fn entities_with_email(worker: &Worker, address: &str) -> Result<BTre
     Ok(found)
 }
 
+/// The names of roles have no index among the aliases, so this reads them all.
+pub(super) fn entities_with_approle(worker: &Worker, name: &str) -> Result<BTreeSet<Id>, Refusal> {
+    let mut found = BTreeSet::new();
+    let mut visit = |_: &[u8], body: &[u8]| -> Result<(), Refusal> {
+        let alias: Alias = decode(body)?;
+        found.extend(alias.approle_name().is_some_and(|own| own.eq_ignore_ascii_case(name)).then_some(alias.entity));
+        Ok(())
+    };
+
+    let mut after = None;
+    while read_batch(worker, ALIASES, &mut after, &mut visit)? {}
+    Ok(found)
+}
+
 /// Former names have no index, so this reads all entities.
 pub(super) fn entities_once_named(worker: &Worker, name: &str) -> Result<Vec<Id>, Refusal> {
     let mut found = Vec::new();

@@ -58,7 +58,9 @@ pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
     let is_generated = random.is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
     let first = aliases.iter().min_by_key(|alias| alias.created).filter(|_| is_generated);
     first
-        .and_then(|alias| alias.email.as_deref().or_else(|| alias.login_names().last()))
+        .and_then(|alias| {
+            alias.email.as_deref().or_else(|| alias.login_names().last()).or_else(|| alias.approle_name())
+        })
         .unwrap_or(&entity.name)
         .to_owned()
 }
@@ -182,6 +184,13 @@ impl Login {
             role: accounts(mount).and_then(|accounts| alias.metadata.get(accounts.metadata_key?)).cloned(),
             is_person: mount.assumes_person(),
         };
+        // Anybody who may write the alias can state this name, so it counts only if the role has this role id.
+        if login.role.is_none()
+            && let Some(name) = alias.approle_name().filter(|name| is_valid_name(name))
+            && let Some(own) = Self::of_account(worker, mount, name)?.filter(|own| own.alias == login.alias)
+        {
+            login.role = own.role;
+        }
         if mount.admits_people()
             && login.role.is_some()
             && let Some(account) = login.account(worker)?

@@ -57,6 +57,25 @@ pub(super) fn kept(
     Ok(kept)
 }
 
+/// The list in which `successor` has the rules of the authors who leave; `None` if those have none.
+pub(super) fn handed_over(
+    before: &StoredList,
+    is_leaving: &dyn Fn(&Author) -> bool,
+    successor: &Author,
+) -> Option<StoredList> {
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        by_author(before).into_iter().partition(|(author, _)| is_leaving(author));
+    if leaving.is_empty() {
+        return None;
+    }
+
+    let kept = staying.into_iter().map(|(author, rules)| UnchangedRules {
+        author: author.clone(),
+        ids: rules.into_iter().map(|rule| rule.id.clone()).collect(),
+    });
+    Some(StoredList { author: successor.clone(), kept: kept.collect(), ..before.clone() })
+}
+
 /// Whether `after`, which repeats the rules of `before`, gives some of them another author, with other rights.
 pub(super) fn is_taken_over(before: &StoredList, after: &StoredList) -> bool {
     let is_kept = |author: &Author| after.kept.iter().any(|kept| kept.author.is_same_as(author));

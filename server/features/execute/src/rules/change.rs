@@ -9,11 +9,13 @@ use keyward_api::routes::execute::{
 };
 use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::ChangeHashes;
+use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
-use keyward_core::request::Api;
+use keyward_core::request::{Api, Reply};
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_egress::rule::Destination;
@@ -40,6 +42,38 @@ pub async fn change(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Re
     result.map_err(|refusal| match refusal {
         Refusal::Malformed(text) => Refusal::Described(Problem::INVALID_FIELD, text.into()),
         other => other,
+    })
+}
+
+/// Makes `successor` the author of those rules of a folder whose author `is_leaving`. The rules then reach as far as the
+/// successor's rights, so with approvals on this needs one.
+///
+/// It fails if the caller or the successor may not change these rules.
+pub fn hand_over<'a>(
+    caller: Authorizer<'a>,
+    (mount, path): (&'a Mount, &'a str),
+    is_leaving: &'a dyn Fn(&Author) -> bool,
+    successor: &'a Author,
+) -> Reply<'a, ()> {
+    Box::pin(async move {
+        let worker = caller.worker();
+        let Some(before) = rows::get(&mut Applied::of(worker)?, mount.id, path)? else { return Ok(()) };
+        let Some(mut list) = authors::handed_over(&before, is_leaving, successor) else { return Ok(()) };
+
+        if !caller.rights()?.allows(Operation::Update, &acl_path(&mount.path, path)) {
+            return Err(Refusal::explained(Problem::ACCESS_DENIED, "you may not change these egress rules"));
+        }
+        if !authors::may_change(worker, successor, mount, path)? {
+            return Err(Refusal::explained(Problem::ACCESS_DENIED, "the successor may not change these egress rules"));
+        }
+
+        let decide = |draft: &mut Draft<'_>| {
+            expect(draft, mount, path, Some(before.version))?;
+            gate(caller, draft, mount, Some(&before), Some(&list))?;
+            list.version = next_version(draft, Some(&before));
+            rows::put(draft, &list)
+        };
+        worker.write(caller.audit(), decide).await.map(drop)
     })
 }
 
@@ -85,11 +119,9 @@ async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<Ap
         if let Some(old) = old.as_ref().filter(|old| old.rules == list.rules && !is_folder(path)) {
             return Ok(old.describe(mount));
         }
-        gate(context, draft, mount, old.as_ref(), Some(&list))?;
+        gate(context.authorizer()?, draft, mount, old.as_ref(), Some(&list))?;
 
-        // A time, so that a list that is removed and set again does not repeat a version.
-        let microseconds = u64::try_from(draft.now().0 / 1000).unwrap_or_default();
-        list.version = microseconds.max(old.as_ref().map_or(0, |old| old.version) + 1);
+        list.version = next_version(draft, old.as_ref());
         audit_change(context, old.as_ref(), Some(&list));
         rows::put(draft, &list).map(|()| list.describe(mount))
     };
@@ -140,7 +172,7 @@ async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiR
     let decide = |draft: &mut Draft<'_>| {
         let absent = Refusal::AbsentBecause("this path has no egress rules of its own".into());
         let old = expect(draft, mount, path, cas)?.ok_or(absent)?;
-        gate(context, draft, mount, Some(&old), None)?;
+        gate(context.authorizer()?, draft, mount, Some(&old), None)?;
         audit_change(context, Some(&old), None);
         rows::remove(draft, mount.id, path)
     };
@@ -148,6 +180,12 @@ async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiR
         if is_at_path { respond(&REMOVE_EGRESS_RULES_AT_PATH, &shown) } else { respond(&REMOVE_EGRESS_RULES, &shown) }
     };
     context.write_with_response(decide, response).await
+}
+
+/// A time, so that a list that is removed and set again does not repeat a version.
+fn next_version(draft: &Draft<'_>, old: Option<&StoredList>) -> u64 {
+    let microseconds = u64::try_from(draft.now().0 / 1000).unwrap_or_default();
+    microseconds.max(old.map_or(0, |old| old.version) + 1)
 }
 
 /// Returns the current list, if it has the version `cas`.
@@ -179,7 +217,7 @@ fn status_after(
 
 /// Requires an approval, unless rules and authors stay as they are. A removal counts: a folder's rules then apply.
 fn gate(
-    context: &Context<'_>,
+    caller: Authorizer<'_>,
     draft: &mut Draft<'_>,
     mount: &Mount,
     before: Option<&StoredList>,
@@ -198,7 +236,7 @@ fn gate(
         text.map(Option::unwrap_or_default).map_err(Refusal::internal)
     };
     let change = Change::new(AUDIT_OBJECT, format!("{verb} the egress rules of {}{path}", mount.path));
-    changes::gate(draft, context.authorizer()?, &change.with_texts(text(before)?, text(after)?).of_secret(mount, path))
+    changes::gate(draft, caller, &change.with_texts(text(before)?, text(after)?).of_secret(mount, path))
 }
 
 fn audit_change(context: &Context<'_>, before: Option<&StoredList>, after: Option<&StoredList>) {

@@ -1,5 +1,6 @@
 //! Reads the end of an entry.
 
+use keyward_api::team::NEVER;
 use keyward_core::error::Refusal;
 use keyward_model::{Timestamp, duration};
 
@@ -11,6 +12,11 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
         Some(count) => Err(ambiguous(&[format!("{}s", count * 60), format!("{}d", count * 30)])),
         None => parse_brief(text, now),
     }
+}
+
+/// Like [`parse`], and `None` for `never`.
+pub(crate) fn parse_or_never(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Refusal> {
+    if text.trim() == NEVER { Ok(None) } else { parse(text, now).map(Some) }
 }
 
 /// Like [`parse`], for access so brief that `3m` cannot mean months.
@@ -43,7 +49,7 @@ fn ambiguous(readings: &[String]) -> Refusal {
 }
 
 /// A bare number could be a year, so it does not count.
-pub(super) fn is_duration(text: &str) -> bool {
+pub(crate) fn is_duration(text: &str) -> bool {
     text.ends_with(['d', 'h', 'm', 's'])
 }
 

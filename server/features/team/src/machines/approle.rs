@@ -1,8 +1,10 @@
 //! The secret id of a machine: the first one, its replacement, and its end.
 
+use std::cmp::Reverse;
+
 use keyward_api::Hidden;
 use keyward_api::routes::team::ROTATE_MACHINE;
-use keyward_api::team::{Member, MemberResult, NewMachine};
+use keyward_api::team::{Member, MemberResult, NewMachine, SecretIdUse};
 use keyward_auth::approle::lifetime::{self, Summary};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -12,7 +14,7 @@ use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::text::quoted;
-use keyward_model::{Timestamp, duration};
+use keyward_model::{OrderBy as _, Timestamp, duration};
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
@@ -30,10 +32,12 @@ const DEFAULT_OVERLAP: &str = "7d";
 const FORMER_TTL_S: i64 = 30 * 86_400;
 /// The most secret ids that a rotation ends, since it does so in one command.
 const REPLACED_SECRET_IDS_MAX: usize = 128;
+/// The most secret ids in the description of a machine. A role may have one for each of its processes.
+const SHOWN_SECRET_IDS_MAX: usize = 8;
 
-struct Role<'a> {
-    mount: &'a Mount,
-    name: &'a str,
+pub(super) struct Role<'a> {
+    pub(super) mount: &'a Mount,
+    pub(super) name: &'a str,
 }
 
 pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -41,15 +45,20 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let wanted = context.input(&ROTATE_MACHINE)?;
     let mut lines = wanted.address.as_deref().map(|url| Lines::new(context, url, wanted.ca.as_deref())).transpose()?;
     let now = worker.app.barrier.effective_now();
-    let until = wanted.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
+    let given_end = wanted.until.as_deref().map(|text| until::parse_or_never(text, now)).transpose()?;
     let overlap_end = parse_overlap(wanted.overlap.as_deref().unwrap_or(DEFAULT_OVERLAP), now)?;
-    let overlap_end = until.map_or(overlap_end, |end| end.min(overlap_end));
 
     let mut steps = Steps::begin(context).await?;
     let party = members::resolve(worker, Kind::Machine, name)?;
     let (role, before) = role_to_rotate(worker, &party)?;
     let path = role.path();
     steps.require(Operation::Update, &format!("{path}/secret-id-accessor/destroy"))?;
+    let until = match given_end {
+        Some(end) => end,
+        None => kept_end(&mut steps, before.own_end, overlap_end)?,
+    };
+    let overlap_end = until.map_or(overlap_end, |end| end.min(overlap_end));
+
     let role_id = role.id(&steps).await?;
     if let Some(lines) = &mut lines
         && needs_binding(worker, &party)?
@@ -70,7 +79,8 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
         lifetime::end_batch_tokens(context, role.mount, &role_id, party.id).await?;
     }
 
-    if before.last_end.is_some()
+    if given_end.is_none()
+        && before.last_end.is_some()
         && lifetime::summary(worker, role.mount, role.name)?.is_some_and(|after| after.last_end.is_none())
     {
         steps.notes.push("unlike the old secret id, the new one has no end: for one, rotate with -until".into());
@@ -104,6 +114,17 @@ pub(crate) fn describe(worker: &Worker, party: &Party, member: &mut Member) -> R
     let ended = all.iter().filter(|summary| summary.count == 0).count();
     member.login_ended = ended > 0 && ended == party.logins.len();
 
+    let mut uses: Vec<_> = all.iter().flat_map(|summary| &summary.uses).collect();
+    uses.order_by_key(|it| Reverse(it.last_login.unwrap_or(it.created)));
+    member.secret_ids_total = Some(uses.len()).filter(|total| *total > SHOWN_SECRET_IDS_MAX);
+    for secret_id in uses.into_iter().take(SHOWN_SECRET_IDS_MAX) {
+        member.secret_ids.push(SecretIdUse {
+            created: secret_id.created.rfc3339_seconds(),
+            until: secret_id.end.map(Timestamp::rfc3339_seconds),
+            last_used: secret_id.last_login.map(Timestamp::rfc3339_seconds),
+        });
+    }
+
     let ends = all.into_iter().filter_map(|summary| summary.next_stop.map(|stop| stop.at).or(summary.last_end));
     member.login_until = ends.min().map(Timestamp::rfc3339_seconds);
     Ok(())
@@ -116,7 +137,7 @@ pub(super) async fn add(
     rights: &members::RightsChange,
 ) -> Result<MemberResult, Refusal> {
     let now = steps.context.worker.app.barrier.effective_now();
-    let until = machine.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
+    let until = machine.until.as_deref().map(|text| until::parse_or_never(text, now)).transpose()?.flatten();
 
     let mount = steps.shared_method("approle", machine.mount.as_deref()).await?;
     let role = Role { mount: &mount, name: &machine.name };
@@ -142,7 +163,7 @@ impl Role<'_> {
         format!("{}role/{}", self.mount.path, self.name)
     }
 
-    async fn id(&self, steps: &Steps<'_>) -> Result<String, Refusal> {
+    pub(super) async fn id(&self, steps: &Steps<'_>) -> Result<String, Refusal> {
         let response = steps.get(&format!("{}/role-id", self.path())).await?;
         Ok(text(&response["data"]["role_id"])?.to_owned())
     }
@@ -166,7 +187,7 @@ impl Role<'_> {
     }
 }
 
-fn roles_of<'a>(worker: &Worker, party: &'a Party) -> Result<Vec<(Role<'a>, Summary)>, Refusal> {
+pub(super) fn roles_of<'a>(worker: &Worker, party: &'a Party) -> Result<Vec<(Role<'a>, Summary)>, Refusal> {
     let mut roles = Vec::new();
     for login in party.named_login.as_ref().map_or(party.logins.as_slice(), std::slice::from_ref) {
         let Some(name) = &login.role else { continue };
@@ -198,6 +219,26 @@ fn role_to_rotate<'a>(worker: &Worker, party: &'a Party) -> Result<(Role<'a>, Su
         return Err(refuse("has too many secret ids to replace at once: destroy them by their accessors"));
     }
     Ok((role, summary))
+}
+
+/// The end of a new secret id for which the request has none. It must outlast the overlap, or the rotation gains nothing.
+fn kept_end(
+    steps: &mut Steps<'_>,
+    end: Option<Timestamp>,
+    overlap_end: Timestamp,
+) -> Result<Option<Timestamp>, Refusal> {
+    let Some(end) = end else { return Ok(None) };
+    if end <= overlap_end {
+        let has_passed = end <= steps.context.worker.app.barrier.effective_now();
+        return Err(Refusal::malformed(format!(
+            "the machine's end, {}, {}: give its new end with -until, or -until=never",
+            end.rfc3339_seconds(),
+            if has_passed { "has passed" } else { "falls within the overlap" }
+        )));
+    }
+
+    steps.notes.push("the machine keeps its end: -until=never lifts it".into());
+    Ok(Some(end))
 }
 
 fn parse_overlap(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
