@@ -13,6 +13,7 @@ mod headers;
 mod key;
 mod machine;
 pub(crate) mod names;
+mod offline;
 pub(crate) mod step_up;
 
 use std::fs;
@@ -20,7 +21,7 @@ use std::path::Path;
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
-use keyward_agent::run::Login;
+use keyward_agent::run::{Login, OfflineCopy};
 use keyward_api::sdk::RESOLVE_HEADER;
 use keyward_model::Secret;
 use keyward_model::duration::parse_length;
@@ -59,6 +60,8 @@ pub(crate) struct Session {
     pub(crate) is_for_one_node: bool,
     /// The CA that a link names, in PEM. No other is trusted then.
     pub(crate) pinned_ca: Option<String>,
+    /// The offline copy of `run`.
+    pub(crate) offline: Option<OfflineCopy>,
     choice: Choice,
     auto_login: AutoLogin,
     /// Whether the token of a machine login stays in this process: no program gets it, or a child token of it.
@@ -118,6 +121,7 @@ impl Session {
             needs_healthy_node: false,
             is_for_one_node: false,
             pinned_ca: None,
+            offline: None,
             choice: Choice::default(),
             auto_login: AutoLogin::Never,
             is_token_private: false,

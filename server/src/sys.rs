@@ -83,6 +83,7 @@ pub static ENGINE: Engine = Engine {
         &keyward_auth::external::WORKLOADS,
         tools::ENDPOINTS,
         readers::ENDPOINTS,
+        keyward_native::offline::ENDPOINTS,
         keyward_reports::ENDPOINTS,
         keyward_ssh::REVOCATION_ENDPOINTS,
         keyward_rules::DIRECTORY_ENDPOINTS,

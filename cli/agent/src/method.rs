@@ -167,6 +167,13 @@ impl Method {
         format!("{} {}", self.mount, role.unwrap_or_default())
     }
 
+    /// For an AppRole with a secret id: the mount with the role id, and that secret id.
+    pub(super) fn app_role(&mut self) -> Option<(Hidden, Hidden)> {
+        let Kind::AppRole { role_id, secret_id: Some(secret_id), wrapping: None } = &mut self.kind else { return None };
+        let role = Hidden::new(format!("{} {}", self.mount, role_id.trimmed().ok()?.expose()));
+        Some((role, Hidden(secret_id.trimmed().ok()?)))
+    }
+
     /// Logs in and returns the `auth` object of the response.
     pub(super) fn login(&mut self, client: &Client) -> Result<Auth, Error> {
         let (credentials, used) = match &mut self.kind {

@@ -4,7 +4,7 @@
 //! in memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the `program`.
 //! `project` parses a project's files, and `composition` adds their values and expands references.
 //! `proxy` lets the program use secrets that it does not get. `sockets` and `notify` connect it with systemd.
-//! `login` gets and replaces the token of a machine.
+//! `login` gets and replaces the token of a machine, and `offline` keeps a copy of the secrets for an outage.
 //! `fetch` sends the reads, and `companion` reports the versions of a program that needs no supervisor.
 
 mod changes;
@@ -17,6 +17,7 @@ mod login;
 mod mapping;
 #[cfg(target_os = "linux")]
 mod notify;
+mod offline;
 mod program;
 mod project;
 mod proxy;
@@ -43,6 +44,8 @@ pub use self::composition::{Composition, OVERRIDES_VARIABLE};
 pub use self::holder::hold_files;
 pub use self::login::{IssuedToken, Login};
 pub use self::mapping::{Mapping, is_variable, without_overridden};
+pub use self::offline::OfflineCopy;
+pub use self::offline::outage::is_outage;
 pub use self::project::{ENVIRONMENT_MARK, Project};
 use self::proxy::Proxy;
 pub use self::proxy::{BaseUrl, Format, Use, Uses, find_user};
@@ -84,6 +87,10 @@ pub struct Options {
     pub uses: Option<Uses>,
     /// The project's own values, and the settings of expansion.
     pub composition: Composition,
+    /// The caller's offline copy, if its login can have one.
+    pub offline: Option<OfflineCopy>,
+    /// The outage that has made a machine's login fail. The program then starts from the copy, or not at all.
+    pub outage: Option<Error>,
 }
 
 /// How the program ended.
@@ -139,23 +146,30 @@ pub fn run(
     let source = Arc::new(Mutex::new(Source::new(reader, mappings, options.composition.clone())));
     source.lock().purpose.clone_from(&options.purpose);
     source.lock().spread = options.spread;
+    source.lock().awaited_login.clone_from(&options.outage);
+    if let Some(copy) = options.offline.clone() {
+        source.lock().keep_copy(copy);
+    }
 
-    let values = source.lock().read_with(Some(&*reporter));
+    let read = source.lock().read_with(Some(&*reporter));
+    let values = read.or_else(|error| source.lock().read_offline(error, reporter));
     reporter.release_terminal();
     let exit = values.and_then(|values| {
         values.warnings.iter().for_each(|warning| reporter.report(warning));
         let has_leases = source.lock().has_leases();
         let versions = source.lock().versions.clone();
         let has_versions = !versions.is_empty();
+        let renewal = source.lock().renewal().filter(|_| !watches);
+        let needs_companion = has_versions || renewal.is_some();
         let needs_token = watches || has_leases || proxy.is_some();
         let is_plain = !needs_token && !has_files;
 
         // A plain program replaces this process. Where no companion can report, this process stays with its token.
-        if is_plain && has_versions && program::would_inherit_companion(&options.program) {
+        if is_plain && needs_companion && program::would_inherit_companion(&options.program) {
             keyward_platform::hide_process()
                 .map_err(|error| Error::Local(format!("cannot hide the token: {error}")))?;
         } else if is_plain {
-            if has_versions && let Err(error) = Companion::start(&client, login.map(|login| login.issued), versions) {
+            if needs_companion && let Err(error) = Companion::start(&client, login, versions, renewal) {
                 reporter.report(&format!("{}: cannot start a process: {error}", changes::NOT_REPORTED));
             }
             return Ok(Exit::NotStarted(options.command(Command::new(&options.program), &values).exec()));
@@ -171,7 +185,7 @@ pub fn run(
             state.set_token(Some(Token::of_client(client.plain())));
             if needs_token {
                 changes::renew_fixed_token(client.plain(), Arc::clone(&source), proxy.is_some(), sender.clone());
-            } else if has_versions {
+            } else if needs_companion {
                 changes::renew_for_reports(client.plain());
             }
         }
@@ -180,6 +194,9 @@ pub fn run(
             changes::watch(&state, inboxes.changes, secrets, Arc::clone(&source), sender.clone());
         } else if has_leases {
             changes::keep_leases(Arc::clone(&source), options.has_login, sender.clone());
+        }
+        if let Some(renewal) = renewal {
+            renewal.start(&client, sender.clone());
         }
         let source = Arc::clone(&source);
         let held = move || source.lock().versions.clone();

@@ -50,8 +50,8 @@ pub(super) struct AutoAuth {
 }
 
 impl AutoAuth {
-    /// Continues the login of `run`.
-    pub(super) fn after(method: Method, first: (Auth, Duration), checks_routinely: bool) -> Self {
+    /// Continues the login of `run`, or makes its first one.
+    pub(super) fn after(method: Method, first: Option<(Auth, Duration)>, checks_routinely: bool) -> Self {
         Self {
             method,
             namespace: None,
@@ -60,7 +60,7 @@ impl AutoAuth {
             exit_on_err: false,
             exit_after_auth: false,
             inherited: None,
-            first: Some(first),
+            first,
             checks_routinely,
         }
     }

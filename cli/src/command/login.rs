@@ -232,7 +232,7 @@ fn deliver(
     }
 
     if !arguments.no_store {
-        let path = store::store(session, token.expose(), method, own_key)?;
+        let path = store::store(session, token.expose(), method, own_key, store::caller(&response["auth"]))?;
         let state = match outcome(response) {
             Some(Login::NeedsEnrolment { .. }) => String::new(),
             _ if session.output.has_vault_words() => "logged in; ".to_owned(),

@@ -30,6 +30,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     session.extend_login()?;
 
     let server = session.login_addresses();
+    // First, because the revocation fails during an outage.
+    if let Some((offline, _)) = session.env.offline_key(&server) {
+        session.env.delete_offline_copies(&offline.key)?;
+    }
     if let Some(token) = session.env.stored_token(&server)? {
         let token = Hidden(token.value);
         let outcome = if arguments.no_revoke {

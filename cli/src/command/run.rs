@@ -72,9 +72,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         ));
     }
 
-    let client = session.client()?.plain();
-    let (client, uses) = arguments.uses.resolve(session, client, named)?;
-    let login = session.take_login();
+    // The proxy of -use needs the server for every request.
+    if named.is_empty() && !mappings.is_empty() {
+        session.offline = session.find_offline_copy().map(|copy| copy.checked_for(&mappings));
+    }
+
+    let connected = session.client();
+    let outage = session.login_outage().filter(|_| session.offline.is_some());
+    let client = if outage.is_some() { session.client_with(None)? } else { connected? };
+    let (client, uses) = arguments.uses.resolve(session, client.plain(), named)?;
+    let login = if outage.is_some() { session.prepare_login()? } else { session.take_login() };
     let options = Options {
         program: arguments.command[0].clone(),
         arguments: arguments.command[1..].to_vec(),
@@ -88,6 +95,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         purpose: session.global.purpose.clone(),
         uses,
         composition,
+        offline: session.offline.clone(),
+        outage,
     };
 
     let exit = keyward_agent::run::run(client, login, mappings, &options, session);
@@ -112,8 +121,12 @@ fn accompany(session: &mut Session) -> Result<(), CliError> {
         session.use_key(signer);
     }
 
+    session.offline = companion.offline_copy();
     let client = session.client_with(companion.token.take().map(|token| token.0))?.with_patience(None);
-    let login = if companion.issued.is_some() { session.start_login(companion.issued.take())? } else { None };
+    let mut login = if companion.has_login { session.prepare_login()? } else { None };
+    if let Some(login) = &mut login {
+        login.issued = companion.issued.take();
+    }
     companion.run(&client, login, session);
     Ok(())
 }

@@ -82,8 +82,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 }
 
 fn log_in_again(session: &Session, client: &mut Client) -> Result<(), Error> {
-    if let Some(login) = session.start_login(None)? {
-        *client = client.with_token(&login.issued.token.0)?;
+    if let Some(issued) = session.start_login()?.and_then(|login| login.issued) {
+        *client = client.with_token(&issued.token.0)?;
     }
     Ok(())
 }

@@ -120,11 +120,16 @@ impl Session {
 
         let mut reachable = std::iter::from_fn(move || take_reachable(&mut all));
         if self.further_nodes().is_empty() && !self.needs_healthy_node {
-            return reachable.next().unwrap_or(first);
+            let nearest = || reachable.next().unwrap_or(first);
+            return if self.has_usable_copy() {
+                self.choice.serving_node.get_or_init(nearest).clone()
+            } else {
+                nearest()
+            };
         }
         let find = || {
+            let Some(nearest) = reachable.next() else { return first };
             // During an election, no node is healthy, but each waits for the new leader.
-            let nearest = reachable.next().unwrap_or(first);
             std::iter::once(nearest.clone()).chain(reachable).find(|node| self.is_healthy(node)).unwrap_or(nearest)
         };
         self.choice.serving_node.get_or_init(find).clone()
@@ -232,6 +237,9 @@ impl Session {
         }
         let Ok(client) = self.client_at(node.clone(), None, None) else { return false };
         let anonymous = probe(&client, &node.value, client.target().trust.clone(), None);
+        if self.has_usable_copy() {
+            return anonymous.is_some_and(|client| client.has_healthy_node(PROBE_TIMEOUT));
+        }
         anonymous.is_some_and(|client| client.get("sys/health", &[("standbyok", "true")]).is_ok())
     }
 }

@@ -19,7 +19,7 @@ use keyward_wire::fields::parse_bool;
 pub(crate) use self::cluster::{Cluster, Tunnel, cluster_id, probe};
 pub(crate) use self::known::{KnownServer, LoginMethod};
 pub(crate) use self::local::{LocalServer, SERVICE_CONFIG};
-pub(crate) use self::logins::{has_addresses, normalise};
+pub(crate) use self::logins::{Caller, has_addresses, normalise};
 use crate::error::CliError;
 use crate::terminal::program::Program;
 

@@ -1,6 +1,6 @@
 //! Logs a machine in with the variables of the libraries.
 
-use keyward_agent::run::{IssuedToken, Login};
+use keyward_agent::run::{Login, is_outage};
 
 use super::Session;
 use super::env::Token;
@@ -67,25 +67,44 @@ impl Session {
 
     /// The token of the variables' login, which is made at most once.
     pub(super) fn machine_token(&self) -> Result<Option<Token>, CliError> {
-        // Like a token, the credentials may belong to another server than that of a project or of the last login.
-        if self.named_address().is_none() && self.chosen_addresses().is_some() {
+        if !self.may_send_credentials() {
             return Ok(None);
         }
 
-        let login = self.login.get_or_init(|| self.start_login(None)).as_ref().map_err(Clone::clone)?;
-        Ok(login.as_ref().map(|login| Token { value: login.issued.token.clone().0, origin: login.origin.clone() }))
+        let login = self.login.get_or_init(|| self.start_login()).as_ref().map_err(Clone::clone)?;
+        Ok(login.as_ref().and_then(|login| {
+            Some(Token { value: login.issued.as_ref()?.token.clone().0, origin: login.origin.clone() })
+        }))
     }
 
-    /// See [`Login::start`].
+    /// Like a token, the credentials may belong to another server than that of a project or of the last login.
+    pub(super) fn may_send_credentials(&self) -> bool {
+        self.named_address().is_some() || self.chosen_addresses().is_none()
+    }
+
+    /// Logs in with the variables; `None` if they describe no login.
+    ///
+    /// # Errors
+    /// As [`Login::prepare`] and [`Login::start`].
+    pub(crate) fn start_login(&self) -> Result<Option<Login>, keyward_sdk::Error> {
+        self.prepare_login()?.map(Login::start).transpose()
+    }
+
+    /// See [`Login::prepare`].
     ///
     /// # Errors
     /// As there.
-    pub(crate) fn start_login(&self, issued: Option<IssuedToken>) -> Result<Option<Login>, keyward_sdk::Error> {
+    pub(crate) fn prepare_login(&self) -> Result<Option<Login>, keyward_sdk::Error> {
         let connect = || {
             let client = self.choose_login_key().and_then(|()| self.connect(None, None));
             client.and_then(|client| self.bind_logins(client, self.is_token_private)).map_err(into_client_error)
         };
-        Login::start(&|name| self.env.find(name), &connect, issued)
+        Login::prepare(&|name| self.env.find(name), &connect, self.offline.clone())
+    }
+
+    /// The error of the variables' login, if it has failed because no node can serve.
+    pub(crate) fn login_outage(&self) -> Option<keyward_sdk::Error> {
+        self.login.get()?.as_ref().err().filter(|error| is_outage(error)).cloned()
     }
 
     /// The login that gave the command its token, for `run` to repeat.

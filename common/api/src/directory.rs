@@ -108,6 +108,12 @@ pub struct Access {
     pub rights: Vec<Right>,
     /// The reasons why the list may be incomplete.
     pub gaps: Vec<String>,
+    /// The offline copies that a person or machine may hold, also from rights that have ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline_copies: Vec<crate::offline::HeldCopy>,
+    /// The starts from such copies that it has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline_starts: Option<crate::offline::Starts>,
 }
 
 /// The decision about some actions on a path. A right on a narrower path overrides it.
@@ -128,6 +134,9 @@ pub struct Right {
     pub until: Option<String>,
     /// The time of the last counted read there.
     pub last_used: Option<String>,
+    /// How long `keyward run` may keep a copy of what it reads there, such as `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline: Option<String>,
 }
 
 impl Right {
@@ -136,7 +145,7 @@ impl Right {
         let actions = self.actions.join(", ");
         match &self.needs {
             Some(needs) => format!("{actions}, only with {needs}"),
-            None if self.allowed => actions,
+            None if self.allowed => actions + &crate::offline::for_age(self.offline.as_deref()),
             None => format!("denied: {actions}"),
         }
     }

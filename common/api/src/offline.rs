@@ -1,9 +1,93 @@
 //! Offline copies, from which `keyward run` starts a program during an outage. Times are RFC 3339, in UTC.
 
-use keyward_model::duration;
+use std::fmt;
 
+use keyward_model::duration;
+use serde::{Deserialize, Serialize};
+
+/// In a read, any value asks whether a copy is permitted. In the response, the seconds for which one may be used.
+pub const OFFLINE_HEADER: &str = "keyward-offline";
+/// The most copies in one report.
+pub const OFFLINE_COPIES_MAX: usize = 500;
 /// The longest age that an entry can permit, in seconds.
 pub const AGE_S_MAX: u32 = 90 * 86_400;
+
+/// The copies that a client is about to write, and the starts that it has made from earlier ones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = OfflineReport))]
+#[serde(default, deny_unknown_fields)]
+pub struct Report {
+    /// One for each secret.
+    #[cfg_attr(test, schema(max_items = 500))]
+    pub copies: Vec<NewCopy>,
+    /// The starts since the last report, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starts: Option<Starts>,
+}
+
+/// The copy of one secret or static role.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = NewOfflineCopy))]
+#[serde(deny_unknown_fields)]
+pub struct NewCopy {
+    /// A UUID that the client has chosen. The copy replaces the caller's earlier one with this id.
+    pub id: String,
+    /// The URI that was read.
+    pub uri: String,
+    /// The version that it returned, where there are versions.
+    pub version: Option<u64>,
+}
+
+/// Starts of programs from an offline copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = OfflineStarts))]
+pub struct Starts {
+    /// Their number.
+    pub count: u32,
+    /// The time of the last one, by the client's clock.
+    pub last: String,
+}
+
+impl fmt::Display for Starts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.count {
+            1 => write!(f, "1 offline start, at {}", self.last),
+            count => write!(f, "{count} offline starts, the last at {}", self.last),
+        }
+    }
+}
+
+/// The server's decision about the copies of a [`Report`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = OfflinePermits))]
+pub struct Permits {
+    /// For each copy, in their order: how long it may be used. With 0, it must not be written.
+    pub seconds: Vec<u32>,
+    /// The time that the caller's token has left; null if it has no end. A token that fails sooner was revoked.
+    pub login_seconds: Option<u32>,
+}
+
+/// A copy that somebody may hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = OfflineCopy))]
+pub struct HeldCopy {
+    /// The name of the person or machine.
+    pub who: String,
+    /// The secret or role, with its mount.
+    pub path: String,
+    /// The version, where there are versions.
+    pub version: Option<u64>,
+    /// The time from which `keyward run` no longer uses it.
+    pub until: String,
+}
+
+impl fmt::Display for HeldCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { who, path, version, until } = self;
+        let version = version.map(|number| format!("version {number} of ")).unwrap_or_default();
+        write!(f, "{who} may hold an offline copy of {version}{path} until {until}")
+    }
+}
 
 /// Reads the age that an entry permits, in seconds. `0` permits no copy, and gives `None`.
 ///

@@ -151,6 +151,9 @@ pub struct MemberAccess {
     pub until: Option<String>,
     /// The last counted read there.
     pub last_used: Option<String>,
+    /// The time until which the member may hold an offline copy of any secret.
+    #[serde(default)]
+    pub offline_copy_until: Option<String>,
 }
 
 /// The reads of one secret.

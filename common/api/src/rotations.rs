@@ -300,6 +300,9 @@ pub struct Rotation {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     pub copies: Option<Copies>,
+    /// Who may hold an offline copy of a value that it ends, and until when, as sentences. It does not wait for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline_copies: Vec<String>,
     /// All warnings so far, oldest first. In the response to a step, only the new ones.
     pub warnings: Vec<String>,
 }

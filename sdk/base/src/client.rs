@@ -31,7 +31,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use self::address::{authority_of, parse_proxy, resolve, set_name};
+use self::address::{authority_of, parse_proxy, set_name};
 pub use self::address::{is_loopback, parse_address, stored_address};
 pub use self::dpop::DpopSigner;
 use self::failover::{ATTEMPT_TIME_MAX, Failover};
@@ -496,15 +496,16 @@ impl Client {
 
         let header_text = |name: &str| headers.get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
         let location = header_text("location").map(String::into_boxed_str);
+        let offline_s = header_text(keyward_api::offline::OFFLINE_HEADER).and_then(|text| text.parse().ok());
         let parsed: Option<Value> = serde_json::from_slice(bytes.expose()).ok();
         match (status, parsed) {
-            (200..=299, Some(body)) => Ok(Some(Response { status, body })),
+            (200..=299, Some(body)) => Ok(Some(Response { status, body, offline_s })),
             (200..=299, None) if bytes.expose().iter().all(u8::is_ascii_whitespace) => {
                 let body = if warnings.is_empty() { Value::Null } else { json!({ "warnings": warnings }) };
-                Ok(Some(Response { status, body }))
+                Ok(Some(Response { status, body, offline_s }))
             }
             (200..=299, None) => Err(Error::Unexpected("the body is not JSON".into())),
-            (404, Some(body)) if carries_data(&body) => Ok(Some(Response { status, body })),
+            (404, Some(body)) if carries_data(&body) => Ok(Some(Response { status, body, offline_s })),
             (404, body) if body.as_ref().map(messages).unwrap_or_default().is_empty() => Ok(None),
             (_, body) => {
                 let errors = body.as_ref().map(messages).unwrap_or_default();
@@ -634,10 +635,6 @@ fn http_builder(target: &Target, options: &Options) -> Result<(reqwest::ClientBu
             return Err(Error::Invalid(format!("{} cannot be combined with a proxy", name.origin)));
         }
 
-        if resolve(&base).is_none() {
-            let Setting { value, origin } = target.address.clone();
-            return Err(unreachable_at(value, origin, Fault::UnknownHost, options));
-        }
         headers.insert("host", header_value(&authority_of(&base), "the address")?);
         set_name(&mut base, name)?;
     }

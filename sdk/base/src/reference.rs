@@ -149,7 +149,7 @@ impl Reference {
     /// As [`Client::post`].
     pub fn read_value(&self, client: &Client, purpose: Option<&str>) -> Result<NativeRead, Error> {
         let reply = self.client(client).send_read(&ReadRequest::of(self.uri(), purpose))?;
-        let status = reply.response.status;
+        let Response { status, offline_s, .. } = reply.response;
         let read = reply.message;
         let data = read.data.as_ref().and_then(|data| serde_json::to_value(data).ok());
         let data = data.ok_or_else(|| Error::Unexpected("it holds no value".into()))?;
@@ -170,7 +170,7 @@ impl Reference {
                 "destroyed": false,
             } } }),
         };
-        Ok(NativeRead { response: Response { status, body }, engine, version, has_events })
+        Ok(NativeRead { response: Response { status, body, offline_s }, engine, version, has_events })
     }
 
     /// Reads the secret at its location on Vault's API, and drops the keys that are not wanted.
@@ -240,7 +240,12 @@ impl Reference {
             "lease_duration": lease.ttl_seconds,
             "renewable": lease.renewable,
         });
-        Ok(NativeRead { response: Response { status, body }, engine: Engine::V1, version: None, has_events: false })
+        Ok(NativeRead {
+            response: Response { status, body, offline_s: None },
+            engine: Engine::V1,
+            version: None,
+            has_events: false,
+        })
     }
 
     /// The scheme of another store names exactly one secret, so nothing is left for the server to resolve.

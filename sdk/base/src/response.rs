@@ -13,6 +13,8 @@ pub struct Response {
     pub status: u16,
     /// The JSON body as the server sent it; null if there was none, and [no warning](crate::Client::on_warning).
     pub body: Value,
+    /// For a read that has asked: the seconds for which an offline copy of the value may be used, if one is permitted.
+    pub offline_s: Option<u32>,
 }
 
 /// The response of one of Keyward's own routes.

@@ -115,7 +115,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("sdk/base", &["common/api", "crypto/dpop", "common/trust"]),
     ("sdk/rust", &["sdk/base"]),
-    ("cli/agent", &["server/integrations/aws", "common/dotenv", "common/platform", "sdk/base", "common/wire"]),
+    (
+        "cli/agent",
+        &["crypto", "server/integrations/aws", "common/dotenv", "common/platform", "sdk/base", "common/wire"],
+    ),
     ("cli/migrate", &["crypto/transit-keys", "server/integrations/kms", "common/policy", "cli/snapshot", "sdk/base"]),
     ("cli", &["cli/agent", "cli/migrate", "server", "cli/vault-config"]),
     ("tests", &["cli/snapshot"]),

@@ -1,4 +1,5 @@
-//! A process that reports the versions of a program which has replaced `keyward run`, and ends with that program.
+//! A process that reports the versions of a program which has replaced `keyward run`, renews its offline copy, and ends
+//! with that program.
 //!
 //! It has the same arguments, and so the same connection settings. An intermediate process starts it and exits,
 //! because a program that waits for all its children would otherwise never end.
@@ -21,6 +22,7 @@ use rustix::process::{Pid, getpgid, getpid, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{self, Reports};
+use super::offline::{OfflineCopy, Renewal};
 use super::supervisor::{EVENTS_MAX, Event};
 use super::{IssuedToken, Login, Reporter, TOKEN_VARIABLES};
 use crate::describe;
@@ -40,21 +42,32 @@ pub struct Companion {
     pub addresses: String,
     /// The token that has read the secrets.
     pub token: Option<Hidden>,
-    /// Set if the token comes from a login, which the companion then repeats.
+    /// Whether the token comes from a login, which the companion then repeats.
+    pub has_login: bool,
+    /// The result of that login; `None` after an offline start.
     pub issued: Option<IssuedToken>,
     /// The DPoP key in hex. It may exist only in memory.
     key: Option<Hidden>,
     program: i32,
     versions: Versions,
+    renewal: Option<Renewal>,
 }
 
 impl Companion {
     /// Starts the companion of this process. Once this returns, the program cannot get the token from it.
-    pub(super) fn start(client: &Client, issued: Option<IssuedToken>, versions: Versions) -> io::Result<()> {
+    pub(super) fn start(
+        client: &Client,
+        login: Option<Login>,
+        versions: Versions,
+        renewal: Option<Renewal>,
+    ) -> io::Result<()> {
         let token = client.target().token.as_ref().map(|token| Hidden(Secret::new(token.expose().clone())));
         let addresses = client.addresses().join(",");
         let key = client.dpop_signer().map(|signer| Hidden::new(hex::encode(signer.key().to_bytes().expose())));
-        let companion = Self { addresses, token, issued, key, program: getpid().as_raw_nonzero().get(), versions };
+        let has_login = login.is_some();
+        let issued = login.and_then(|login| login.issued);
+        let program = getpid().as_raw_nonzero().get();
+        let companion = Self { addresses, token, has_login, issued, key, program, versions, renewal };
         let mut child = command("starter").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let sent = child.stdin.take().map(|input| serde_json::to_writer(input, &companion));
         child.wait()?;
@@ -92,16 +105,26 @@ impl Companion {
         DpopSigner::from_bytes(bytes.expose()).ok()
     }
 
+    /// The offline copy that it renews.
+    pub fn offline_copy(&self) -> Option<OfflineCopy> {
+        self.renewal.as_ref().map(|renewal| renewal.copy().clone())
+    }
+
     /// Reports until the program has ended.
     pub fn run(self, client: &Client, login: Option<Login>, reporter: &mut dyn Reporter) {
-        let Self { program, versions, .. } = self;
+        let Self { program, versions, renewal, .. } = self;
         // The program may leave its directory, so that it can be unmounted.
         std::env::set_current_dir("/").ok();
         let mut stderr = own_stderr();
         let (sender, events) = sync_channel(EVENTS_MAX);
 
         let (state, inboxes) = State::new(None, describe::line);
-        let _reports = Reports::start(client.plain(), Arc::clone(&state), move || versions.clone(), sender.clone());
+        let has_versions = !versions.is_empty();
+        let held = move || versions.clone();
+        let _reports = has_versions.then(|| Reports::start(client.plain(), Arc::clone(&state), held, sender.clone()));
+        if let Some(renewal) = renewal {
+            renewal.start(client, sender.clone());
+        }
         let client = client.plain();
         if let Some(login) = login {
             login.keep(&state, inboxes.token_checks, false, sender.clone(), move |token| client.replace_token(token));

@@ -34,6 +34,8 @@ pub(super) struct Value {
     pub(super) data: SecretData,
     pub(super) version: Option<u64>,
     pub(super) lease: Option<HeldLease>,
+    /// The seconds for which the server permits an offline copy.
+    pub(super) offline_s: Option<u32>,
 }
 
 /// Returns a result for each secret, so that the caller learns of every lease even if a read fails.
@@ -152,12 +154,14 @@ impl Value {
         version: Option<u64>,
         sent_at: Duration,
     ) -> Result<Option<Self>, Error> {
+        let offline_s = response.offline_s;
         if engine == Engine::V2 {
-            return Ok(response.parse_data::<SecretVersion>()?.data.map(|data| Self { data, version, lease: None }));
+            let data = response.parse_data::<SecretVersion>()?.data;
+            return Ok(data.map(|data| Self { data, version, lease: None, offline_s }));
         }
         let envelope: Envelope<SecretData> = response.parse()?;
         let lease = HeldLease::new(&envelope, sent_at);
-        Ok(envelope.data.map(|data| Self { data, version, lease }))
+        Ok(envelope.data.map(|data| Self { data, version, lease, offline_s }))
     }
 }
 

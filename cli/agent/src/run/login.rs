@@ -12,6 +12,7 @@ use keyward_sdk::time::now;
 use keyward_sdk::{Client, Error, Setting};
 use serde::{Deserialize, Serialize};
 
+use super::offline::{OfflineCopy, outage};
 use super::supervisor::Event;
 use crate::method::Method;
 use crate::state::{State, Token};
@@ -22,9 +23,11 @@ use crate::{daemon, describe};
 pub struct Login {
     /// The variable that selects it.
     pub origin: String,
-    /// Its first result.
-    pub issued: IssuedToken,
+    /// Its first result; `None` until the server has answered.
+    pub issued: Option<IssuedToken>,
     method: Method,
+    /// A refused login deletes its values.
+    copy: Option<OfflineCopy>,
     /// Without a token.
     client: Client,
 }
@@ -41,30 +44,49 @@ pub struct IssuedToken {
 }
 
 impl Login {
-    /// Logs in, unless another process has done so and got `issued`. `find` takes the name of a variable without its
-    /// prefix. `None` if the variables describe no login.
+    /// Reads the variables, and sends nothing. `find` takes the name of a variable without its prefix. `None` if the
+    /// variables describe no login.
     ///
     /// # Errors
-    /// They are incomplete or contradict each other, or `connect` or the login fails.
-    pub fn start(
+    /// They are incomplete or contradict each other, or `connect` fails.
+    pub fn prepare(
         find: &dyn Fn(&str) -> Option<Setting>,
         connect: &dyn Fn() -> Result<Client, Error>,
-        issued: Option<IssuedToken>,
+        copy: Option<OfflineCopy>,
     ) -> Result<Option<Self>, Error> {
-        let Some((mut method, origin)) = Method::from_variables(find)? else { return Ok(None) };
-        let client = connect()?.plain();
+        let Some((method, origin)) = Method::from_variables(find)? else { return Ok(None) };
+        Ok(Some(Self { origin, issued: None, method, copy, client: connect()?.plain() }))
+    }
 
-        let issued = match issued {
-            Some(issued) => issued,
-            None => {
-                let sent_at = now();
-                let auth = method.login(&client).map_err(|error| explain(error, &origin))?;
-                let Auth { client_token, lease_duration, renewable, num_uses, .. } = auth;
-                let token = client_token.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
-                IssuedToken { token, lease_duration, renewable, num_uses, sent_at }
+    /// Whether the variables describe a login, or a part of one.
+    pub fn is_described(find: &dyn Fn(&str) -> Option<Setting>) -> bool {
+        !matches!(Method::from_variables(find), Ok(None))
+    }
+
+    /// Logs in.
+    ///
+    /// # Errors
+    /// The login fails.
+    pub fn start(self) -> Result<Self, Error> {
+        if !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
+            return self.send();
+        }
+        let client = self.client.plain();
+        outage::unless_down(&client, move || self.send())
+    }
+
+    fn send(mut self) -> Result<Self, Error> {
+        let sent_at = now();
+        let auth = self.method.login(&self.client).map_err(|error| {
+            if let Some(copy) = &self.copy {
+                copy.follow_login(&error);
             }
-        };
-        Ok(Some(Self { origin, issued, method, client: client.with_patience(None) }))
+            explain(error, &self.origin)
+        })?;
+
+        let Auth { client_token, lease_duration, renewable, num_uses, .. } = auth;
+        let token = client_token.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
+        Ok(Self { issued: Some(IssuedToken { token, lease_duration, renewable, num_uses, sent_at }), ..self })
     }
 
     /// Keeps a valid token in `state`, and passes each later one to `adopt`.
@@ -76,11 +98,13 @@ impl Login {
         supervisor: SyncSender<Event>,
         adopt: impl Fn(&Secret<String>) -> Result<(), Error> + Send + 'static,
     ) {
-        let Self { origin, issued, method, client } = self;
-        let IssuedToken { token: mut current, lease_duration, renewable, num_uses, sent_at } = issued;
-        let first =
-            Auth { client_token: Some(current.clone()), lease_duration, renewable, num_uses, ..Auth::default() };
-        let auth = AutoAuth::after(method, (first, sent_at), has_proxy);
+        let Self { origin, issued, method, copy, client } = self;
+        let client = client.with_patience(None);
+        let mut current = issued.as_ref().map(|issued| issued.token.clone()).unwrap_or_default();
+        let first = issued.map(|IssuedToken { token, lease_duration, renewable, num_uses, sent_at }| {
+            (Auth { client_token: Some(token), lease_duration, renewable, num_uses, ..Auth::default() }, sent_at)
+        });
+        let auth = AutoAuth::after(method, first, has_proxy);
 
         daemon::spawn(state, move |state| {
             let mut warning = None;
@@ -92,7 +116,14 @@ impl Login {
                         state.usage.versions_changed();
                         adopt(&token.secret)
                     }
-                    Err(error) => Err(explain(error.clone(), &origin)),
+                    // The offline start has named this outage.
+                    Err(error) if current.expose().is_empty() && error.is_transient() => return,
+                    Err(error) => {
+                        if let Some(copy) = &copy {
+                            copy.follow_login(error);
+                        }
+                        Err(explain(error.clone(), &origin))
+                    }
                 };
 
                 let failure = adopted.err().map(|error| format!("cannot log in again: {}", describe::line(&error)));

@@ -9,7 +9,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use keyward_api::SecretData;
-use keyward_model::{Entropy, OsEntropy, Secret};
+use keyward_api::offline::OFFLINE_HEADER;
+use keyward_model::text::ago;
+use keyward_model::{Entropy, OsEntropy, Secret, Timestamp};
 use keyward_sdk::time::now;
 use keyward_sdk::{Client, Error, Patience, Reference};
 
@@ -17,10 +19,16 @@ use super::Reporter;
 use super::composition::Composition;
 use super::fetch::{self, Keys};
 use super::mapping::Mapping;
+use super::offline::{self, OfflineCopy, Progress, Renewal, Wanted, outage, wall_time};
 use super::values::Values;
 use crate::lease::{HeldLease, until_rotation};
 use crate::reporting::{self, Versions};
 use crate::withdrawal;
+
+/// The shortest time between two renewals of the offline copy.
+const RENEWAL_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The time after which a copy that could not be stored is tried again.
+const RENEWAL_RETRY: Duration = Duration::from_secs(60);
 
 /// A failure to read again what the program has.
 pub(super) enum Failure {
@@ -56,6 +64,11 @@ pub(super) struct Source {
     pub(super) versions: Versions,
     /// Set once the leases are revoked, so that no new one is issued.
     is_closed: bool,
+    copy: Option<OfflineCopy>,
+    /// When the copy is renewed next, if one is kept.
+    renewal_at: Option<Duration>,
+    /// The outage that has kept a machine from its first login. Reads fail with it until there is a token.
+    pub(super) awaited_login: Option<Error>,
 }
 
 impl Source {
@@ -76,7 +89,23 @@ impl Source {
             versions,
             rotation_at: Duration::MAX,
             is_closed: false,
+            copy: None,
+            renewal_at: None,
+            awaited_login: None,
         }
+    }
+
+    /// Makes the reads ask whether a copy is permitted, and keep this one current.
+    pub(super) fn keep_copy(&mut self, copy: OfflineCopy) {
+        self.client = self.client.clone().with_header(OFFLINE_HEADER, "true");
+        self.reader = self.reader.clone().with_header(OFFLINE_HEADER, "true");
+        self.copy = Some(copy);
+    }
+
+    /// The work that keeps the copy current if nothing else reads again. `None` if no copy is kept.
+    pub(super) fn renewal(&self) -> Option<Renewal> {
+        let wait = self.renewal_at?.min(self.rotation_at).saturating_sub(now());
+        Some(Renewal::new(self.copy.clone()?, offline::wanted(&self.mappings), self.purpose.clone(), wait))
     }
 
     pub(super) fn has_leases(&self) -> bool {
@@ -91,6 +120,7 @@ impl Source {
     /// Gives all clients of this run a new token. The leases end with the old one, so the next read replaces them.
     pub(super) fn replace_token(&mut self, token: &Secret<String>) -> Result<(), Error> {
         self.leased.values_mut().for_each(|(_, lease)| lease.abandon());
+        self.awaited_login = None;
         self.client.replace_token(token)
     }
 
@@ -100,6 +130,7 @@ impl Source {
             .values()
             .map(|(_, lease)| lease.due())
             .chain(self.delayed_until)
+            .chain(self.renewal_at)
             .fold(self.rotation_at, Duration::min)
     }
 
@@ -113,6 +144,10 @@ impl Source {
         if self.is_closed {
             return Err(Error::Local("the leases are revoked".into()));
         }
+        if let Some(outage) = &self.awaited_login {
+            return Err(outage.clone());
+        }
+
         // First, so that a secret that cannot be read lets no lease expire.
         let mut ending = Vec::new();
         for (name, (_, lease)) in &mut self.leased {
@@ -123,17 +158,19 @@ impl Source {
         let ending: Vec<String> = ending.into_iter().cloned().collect();
         self.replaced.retain(|(_, lease)| !lease.remaining().is_zero());
         self.rotation_at = Duration::MAX;
-        let mut wanted = BTreeMap::<Reference, Keys>::new();
+        let mut wanted = Wanted::new();
         for mapping in &self.mappings {
             if ending.contains(&mapping.secret) || !self.leased.contains_key(&mapping.secret) {
                 wanted.entry(mapping.reference()).or_default().insert(mapping.key.clone());
             }
         }
 
-        let mut results = fetch::all(&self.reader, self.purpose.as_deref(), &wanted);
+        let began = wall_time();
+        let mut results = self.fetch(&wanted, user.is_some())?;
         if let Some(user) = user {
             fetch::use_approvals(&self.reader, user, &wanted, &mut results);
         }
+        let copy_warning = self.update_copy(&results, began);
 
         let mut failures = BTreeMap::new();
         let read_at = now();
@@ -182,11 +219,69 @@ impl Source {
             }
         }
         self.composition.apply(&mut values)?;
+        values.warnings.extend(copy_warning);
 
-        let is_optional = |secret: &Reference| secret.query().is_some_and(|(_, alias)| reporting::is_optional(alias));
-        let needed = self.unleased.iter().filter(|(secret, _)| !is_optional(secret));
-        self.versions = needed.filter_map(|(secret, (_, version))| Some((secret.base_uri(), (*version)?))).collect();
+        self.versions = held_versions(&self.unleased);
         Ok(values)
+    }
+
+    /// After the first read has failed with `error`: takes the values from the copy, if no node can serve.
+    pub(super) fn read_offline(&mut self, error: Error, user: &mut dyn Reporter) -> Result<Values, Error> {
+        let Some(copy) = self.copy.as_ref().filter(|_| outage::is_outage(&error)) else { return Err(error) };
+        let snapshot = match copy.start(&offline::wanted(&self.mappings)) {
+            Ok(Some(snapshot)) => snapshot,
+            Ok(None) => return Err(error),
+            Err(why) => {
+                user.report(&format!("the offline copy is not used: {why}"));
+                return Err(error);
+            }
+        };
+
+        let mut values = Values::default();
+        for mapping in &self.mappings {
+            let (data, _) = snapshot.secrets.get(&mapping.reference()).ok_or_else(|| error.clone())?;
+            values.add(mapping, data)?;
+        }
+        self.composition.apply(&mut values)?;
+        values.warnings.push(format!(
+            "no node can serve ({}): starting from the offline copy, which was made {} and ends at {}",
+            user.describe(&error),
+            ago(snapshot.age_s),
+            snapshot.until.rfc3339_seconds()
+        ));
+
+        self.versions = held_versions(&snapshot.secrets);
+        self.reader = self.client.plain().with_patience(Some(Patience::for_rate_limits()));
+        self.renewal_at = Some(now());
+        Ok(values)
+    }
+
+    /// At the start, a usable copy ends the wait for a server that is down.
+    fn fetch(&self, wanted: &Wanted, is_start: bool) -> Result<Vec<(Reference, Result<fetch::Value, Error>)>, Error> {
+        if !is_start || !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
+            return Ok(fetch::all(&self.reader, self.purpose.as_deref(), wanted));
+        }
+
+        let reader = self.reader.clone();
+        let purpose = self.purpose.clone();
+        let wanted = wanted.clone();
+        outage::unless_down(&self.reader, move || Ok(fetch::all(&reader, purpose.as_deref(), &wanted)))
+    }
+
+    /// Returns a warning for the user.
+    fn update_copy(
+        &mut self,
+        results: &[(Reference, Result<fetch::Value, Error>)],
+        began: Timestamp,
+    ) -> Option<String> {
+        let progress = self.copy.as_ref()?.follow(&self.client, &offline::wanted(&self.mappings), results, began);
+        let (wait, warning) = match progress {
+            Progress::Current(wait) => (Some(wait.max(RENEWAL_PAUSE_MIN)), None),
+            Progress::Pending(warning) => (Some(RENEWAL_RETRY), warning),
+            Progress::Refused(warning) => (None, warning),
+        };
+        self.renewal_at = wait.map(|wait| now().saturating_add(wait));
+        warning
     }
 
     /// Whether the program must still wait for this data. The first change begins a delay, which later ones share.
@@ -261,6 +356,13 @@ impl Source {
         let client = self.client.plain().on_warning(None);
         live.filter_map(|(name, lease)| Some((name, lease.revoke(&client).transpose()?))).collect()
     }
+}
+
+/// The versions for which a rotation waits.
+fn held_versions(secrets: &BTreeMap<Reference, (SecretData, Option<u64>)>) -> Versions {
+    let is_optional = |secret: &Reference| secret.query().is_some_and(|(_, alias)| reporting::is_optional(alias));
+    let needed = secrets.iter().filter(|(secret, _)| !is_optional(secret));
+    needed.filter_map(|(secret, (_, version))| Some((secret.base_uri(), (*version)?))).collect()
 }
 
 fn random_part(time: Duration, entropy: &dyn Entropy) -> Duration {

@@ -33,13 +33,17 @@ pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
     }
 
     print_notes(session, &access.gaps);
+    let name = &access.party.name;
     if access.rights.is_empty() {
-        return session
-            .output
-            .print_status(&format!("no right of {} to a secret was found", printable(&access.party.name)));
+        session.output.print_status(&format!("no right of {} to a secret was found", printable(name)))?;
+    } else {
+        let headings = ["Path", "Access", "Why", "Until", "Last used"];
+        session.output.rows(&json!(access), &headings, access.rights.iter().map(row))?;
     }
 
-    session.output.rows(&json!(access), &["Path", "Access", "Why", "Until", "Last used"], access.rights.iter().map(row))
+    let starts = access.offline_starts.iter().map(|starts| format!("{name} has reported {starts}"));
+    let mut lines = access.offline_copies.iter().map(ToString::to_string).chain(starts);
+    lines.try_for_each(|line| session.output.text(&format!("{}\n", printable(&line))))
 }
 
 fn is_caller(refusal: &Refusal, who: &str) -> bool {

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use keyward_api::connection::{Connection, ConnectionQuery};
 use keyward_api::routes::team::GET_CONNECTION;
+use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::{Client, is_loopback};
 use reqwest::Url;
+use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
-use crate::session::env::{Cluster, KnownServer, LoginMethod, cluster_id, has_addresses, probe};
+use crate::session::env::{Caller, Cluster, KnownServer, LoginMethod, cluster_id, has_addresses, probe};
 use crate::terminal::program::Program;
 
 /// Returns the path of the token file.
@@ -18,13 +20,14 @@ pub(super) fn store(
     token: &str,
     method: Option<LoginMethod>,
     dpop_key: Option<PathBuf>,
+    caller: Option<Caller>,
 ) -> Result<PathBuf, CliError> {
     let address = session.server().value;
     let node = session.address();
     let (trust, _) = session.trust(&node, true)?;
     let client = session.extra_client().and_then(|client| probe(&client, &node.value, trust.clone(), None));
     let cluster = client.as_ref().and_then(|client| Cluster::at(client, &trust));
-    let path = session.env.store_login(&address, token, &trust, cluster, dpop_key)?;
+    let path = session.env.store_login(&address, token, &trust, cluster, dpop_key, caller)?;
 
     let mut server = KnownServer {
         ca: session.env.stored_ca(&address),
@@ -50,6 +53,13 @@ pub(super) fn store(
     }
     session.env.remember_server(server)?;
     Ok(path)
+}
+
+/// The holder of the token in the `auth` of a login; `None` if it has no entity.
+pub(super) fn caller(auth: &Value) -> Option<Caller> {
+    let entity = auth["entity_id"].as_str().filter(|id| !id.is_empty())?.to_owned();
+    let ttl_s = auth["lease_duration"].as_i64().filter(|seconds| *seconds > 0);
+    Some(Caller { entity, until: ttl_s.map_or(Timestamp::MAX, |seconds| SystemClock.now().plus_seconds(seconds)) })
 }
 
 /// The voters that can take the place of the client's address, and the name in their certificate if it lacks their own.

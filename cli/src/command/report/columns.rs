@@ -70,6 +70,7 @@ impl Row for MemberAccess {
         ("until", "Until", |row| or_empty(row.until.as_deref(), Cell::Word)),
         ("last_used", "Last used", |row| or_empty(row.last_used.as_deref(), Cell::Word)),
         ("why", "Why", |row| Cell::Name(row.why.join("; ").into())),
+        ("offline_copy_until", "Offline copy until", |row| or_empty(row.offline_copy_until.as_deref(), Cell::Word)),
     ];
     const CHECKED: &'static str = "People and machines";
 }

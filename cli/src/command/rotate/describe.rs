@@ -30,6 +30,7 @@ pub(super) fn status(rotation: &Rotation) -> Vec<String> {
         State::RolledBack | State::Aborted | State::Failed => lines.push(state(rotation)),
     }
 
+    lines.extend(rotation.offline_copies.iter().map(|copy| printable(copy)));
     if rotation.pending.is_some() {
         lines.push(activity(rotation));
     }

@@ -69,7 +69,7 @@ fn log_in(environment: &Environment, running: &Running) -> Result<String, CliErr
     let anonymous = own_client(running, None)?;
     let stored = environment.stored_token(&address)?.map(|token| token.value);
     let store = |token: &Secret<String>| {
-        environment.store_login(&address, token.expose(), &Trust::System, Cluster::at(&anonymous, &trust), None)
+        environment.store_login(&address, token.expose(), &Trust::System, Cluster::at(&anonymous, &trust), None, None)
     };
     let token = if running.app.is_initialised() {
         if let Some(token) = &stored {

@@ -7,7 +7,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use keyward_agent::run::OfflineCopy;
 use keyward_api::Hidden;
+use keyward_model::{Entropy as _, OsEntropy, Timestamp};
 use keyward_node::files::write_private;
 use keyward_sdk::{Client, Trust, files, stored_address};
 use reqwest::Url;
@@ -23,6 +25,7 @@ use crate::terminal::program::Program;
 const FOLDER: &str = ".keyward-logins";
 const LIST: &str = "logins.json";
 const KEY: &str = "dpop.key";
+const OFFLINE_FOLDER: &str = ".keyward-offline";
 
 /// One login.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -39,9 +42,33 @@ struct Login {
     /// The file of the key that `login -bind` made for the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dpop_key: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    offline: Option<OfflineKey>,
     token_sha256: String,
     /// `None` if the token is in the token file.
     token: Option<Hidden>,
+}
+
+/// The key of a person's offline copies. It passes to her next login at the same server, and to nobody else's.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct OfflineKey {
+    pub(crate) caller: Caller,
+    pub(crate) key: Hidden,
+}
+
+/// The holder of a token.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Caller {
+    /// The id of the entity.
+    pub(crate) entity: String,
+    /// The end with which the token was issued.
+    pub(crate) until: Timestamp,
+}
+
+fn random_key() -> Hidden {
+    let mut bytes = Zeroizing::new([0_u8; 32]);
+    OsEntropy.fill(bytes.as_mut_slice());
+    Hidden::new(hex::encode(bytes.as_slice()))
 }
 
 impl Login {
@@ -94,6 +121,29 @@ impl Environment {
         let digest = sha256(token.as_bytes());
         let list = load::<Login>(&self.logins_folder()?.join(LIST)).ok()?;
         list.into_iter().find(|login| login.token_sha256 == digest)?.dpop_key
+    }
+
+    /// The key of the offline copies of the login for `addresses`, and its token.
+    pub(crate) fn offline_key(&self, addresses: &str) -> Option<(OfflineKey, Hidden)> {
+        let token = Hidden(self.stored_token(addresses).ok()??.value);
+        let digest = sha256(token.expose().as_bytes());
+        let list = load::<Login>(&self.logins_folder()?.join(LIST)).ok()?;
+        let login = list.into_iter().find(|login| login.token_sha256 == digest && self.is_for(login, addresses))?;
+        Some((login.offline?, token))
+    }
+
+    /// The folder of the offline copies. It is absolute, because the companion of `run` leaves its directory.
+    pub(crate) fn offline_folder(&self) -> Option<PathBuf> {
+        let named = self.exactly("KEYWARD_OFFLINE_DIR").map(|found| PathBuf::from(found.value));
+        std::path::absolute(named.or_else(|| Some(self.home()?.join(OFFLINE_FOLDER)))?).ok()
+    }
+
+    /// Deletes the offline copies of the login with this key.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub(crate) fn delete_offline_copies(&self, key: &Hidden) -> Result<(), CliError> {
+        Ok(self.offline_folder().map_or(Ok(()), |folder| OfflineCopy::delete_all(&folder, key))?)
     }
 
     /// The file that [`Environment::ensure_login_key`] has created.
@@ -215,6 +265,7 @@ impl Environment {
         trust: &Trust,
         cluster: Option<Cluster>,
         dpop_key: Option<PathBuf>,
+        caller: Option<Caller>,
     ) -> Result<PathBuf, CliError> {
         let Some(folder) = self.logins_folder() else { return self.store_token(token) };
         let unwritable = |error: io::Error| CliError::file(&folder, "cannot store the token in", &error);
@@ -228,6 +279,7 @@ impl Environment {
             skips_verification: matches!(trust, Trust::SkipVerify),
             cluster,
             dpop_key,
+            offline: None,
             token_sha256: sha256(token.as_bytes()),
             token: None,
         };
@@ -244,16 +296,20 @@ impl Environment {
         }
 
         let replaced = login.addresses.join(",");
+        let is_replaced = |earlier: &&Login| self.is_for(earlier, addresses) || self.is_for(earlier, &replaced);
+        let mut keys: Vec<_> = logins.list.iter().filter(is_replaced).filter_map(|it| it.offline.clone()).collect();
+        if let Some(caller) = caller {
+            let own = keys.iter().position(|earlier| earlier.caller.entity == caller.entity);
+            login.offline = Some(OfflineKey { caller, key: own.map_or_else(random_key, |at| keys.remove(at).key) });
+        }
+        for lost in keys {
+            // Without its key, a copy that stays behind cannot be opened.
+            self.delete_offline_copies(&lost.key).ok();
+        }
 
         // Replaced logins stay listed until the token file has changed, so that it never holds a token without address.
         let mut kept = vec![login.clone()];
-        kept.extend(
-            logins
-                .list
-                .iter()
-                .filter(|earlier| !self.is_for(earlier, addresses) && !self.is_for(earlier, &replaced))
-                .cloned(),
-        );
+        kept.extend(logins.list.iter().filter(|earlier| !is_replaced(earlier)).cloned());
         logins.list.insert(0, login);
         save(&folder, &logins.list)?;
 
@@ -269,9 +325,10 @@ impl Environment {
     pub(crate) fn replace_token(&self, address: &str, token: &str) -> Result<PathBuf, CliError> {
         let stored = self.login_addresses(address);
         let login = self.logins()?.list.into_iter().find(|login| self.is_for(login, &stored));
-        let Some(login) = login else { return self.store_login(address, token, &Trust::System, None, None) };
+        let Some(login) = login else { return self.store_login(address, token, &Trust::System, None, None, None) };
         let trust = login.trust();
-        self.store_login(&login.addresses.join(","), token, &trust, login.cluster, login.dpop_key)
+        let caller = login.offline.map(|offline| offline.caller);
+        self.store_login(&login.addresses.join(","), token, &trust, login.cluster, login.dpop_key, caller)
     }
 
     /// Removes the `token` that [`Environment::stored_token`] returned for `addresses`.

@@ -1,7 +1,5 @@
 //! Parses server and proxy addresses, and applies the TLS server name.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
-
 use reqwest::Url;
 
 use crate::Setting;
@@ -43,11 +41,6 @@ pub(super) fn parse_proxy(proxy: &Setting) -> Result<reqwest::Proxy, Error> {
 pub(super) fn authority_of(base: &Url) -> String {
     let port = base.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}{port}", base.host_str().unwrap_or_default())
-}
-
-pub(super) fn resolve(base: &Url) -> Option<Vec<SocketAddr>> {
-    let host = base.host_str()?.trim_matches(['[', ']']);
-    Some((host, base.port_or_known_default()?).to_socket_addrs().ok()?.collect())
 }
 
 /// Replaces the URL's host with the name expected in the server's certificate.

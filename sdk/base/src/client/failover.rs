@@ -17,8 +17,7 @@ pub(super) const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(5);
 /// The nodes of a cluster. Clones stay with one node until it fails.
 #[derive(Clone)]
 pub(super) struct Failover {
-    /// A node whose name did not resolve has that error until the client reconnects.
-    pub(super) nodes: Arc<[(Setting, Result<Client, Error>)]>,
+    pub(super) nodes: Arc<[(Setting, Client)]>,
     current: Arc<AtomicUsize>,
 }
 
@@ -108,10 +107,7 @@ impl Client {
         addresses: impl Iterator<Item = &'a Setting>,
         current: Arc<AtomicUsize>,
     ) -> Result<Failover, Error> {
-        let nodes = addresses.map(|address| match self.at(address.clone()) {
-            Err(error) if !error.is_transient() => Err(error),
-            node => Ok((address.clone(), node)),
-        });
+        let nodes = addresses.map(|address| self.at(address.clone()).map(|node| (address.clone(), node)));
         Ok(Failover { nodes: nodes.collect::<Result<_, Error>>()?, current })
     }
 
@@ -136,8 +132,7 @@ impl Client {
         let mut refusal = None;
         loop {
             left -= 1;
-            let node = failover.nodes[index].1.as_ref().map_err(Error::clone);
-            let result = node.and_then(|node| send(&self.through(node), is_repeatable && left > 0));
+            let result = send(&self.through(&failover.nodes[index].1), is_repeatable && left > 0);
             let may_repeat = match &result {
                 Ok(response) if matches!(response.status().as_u16(), 502..=504) => is_repeatable,
                 Err(Error::Unreachable(failure)) => is_repeatable || !failure.fault.may_have_sent(),
@@ -152,6 +147,28 @@ impl Client {
 
             (index, refusal) = ((index + 1) % failover.nodes.len(), result.ok().or(refusal));
         }
+    }
+
+    /// Asks all nodes at once, and returns whether one says within `time` that it can serve.
+    pub fn has_healthy_node(&self, time: Duration) -> bool {
+        let anonymous = Self { token: None, successor: Arc::default(), patience: None, ..self.plain() };
+        let nodes: Vec<Self> = match &self.failover {
+            Some(failover) => failover.nodes.iter().map(|(_, node)| anonymous.through(node)).collect(),
+            None => vec![anonymous],
+        };
+
+        let (sender, healthy) = sync_channel(nodes.len());
+        for node in nodes {
+            let sender = sender.clone();
+            let ask = move || {
+                if matches!(node.get("sys/health", &[("standbyok", "true")]), Ok(Some(_))) {
+                    sender.send(()).ok();
+                }
+            };
+            thread::Builder::new().spawn(ask).ok();
+        }
+        drop(sender);
+        healthy.recv_timeout(time).is_ok()
     }
 
     /// Moves to a node that responds. A stream has no timeout that would notice a silent one.

@@ -28,7 +28,7 @@ pub struct Relay {
     http: reqwest::Client,
     client: Arc<Client>,
     /// With failover, a relay for each node.
-    nodes: Arc<[Result<Self, Error>]>,
+    nodes: Arc<[Self]>,
 }
 
 impl Client {
@@ -57,7 +57,7 @@ impl Client {
             .map_err(|error| Error::Local(format!("cannot set up HTTP: {error}")))?;
 
         let nodes = self.failover.iter().flat_map(|failover| failover.nodes.iter());
-        let nodes = nodes.map(|(_, node)| self.through(node.as_ref().map_err(Error::clone)?).relay()).collect();
+        let nodes = nodes.map(|(_, node)| self.through(node).relay()).collect::<Result<_, _>>()?;
         Ok(Relay { http, client: Arc::new(self.plain()), nodes })
     }
 }
@@ -117,10 +117,7 @@ impl Relay {
     async fn open(&self, frames: reqwest::Body) -> Result<reqwest::Body, Error> {
         let Some(failover) = &self.client.failover else { return self.open_here(frames).await };
         let index = failover.current();
-        let result = match &self.nodes[index] {
-            Ok(node) => node.open_here(frames).await,
-            Err(error) => Err(error.clone()),
-        };
+        let result = self.nodes[index].open_here(frames).await;
         match &result {
             Err(Error::Unreachable(_)) => failover.leave(index),
             Err(Error::Refused(refusal)) if refusal.status == 503 => failover.leave(index),

@@ -58,6 +58,11 @@ impl Client {
         Ok(())
     }
 
+    /// Whether requests carry a token.
+    pub fn has_token(&self) -> bool {
+        self.token.is_some() || self.successor().is_some()
+    }
+
     pub(super) fn successor(&self) -> MutexGuard<'_, Option<HeaderValue>> {
         self.successor.lock().unwrap_or_else(PoisonError::into_inner)
     }

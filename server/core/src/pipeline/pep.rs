@@ -29,6 +29,8 @@ pub mod delegate;
 
 mod external;
 
+mod offline;
+
 mod permit;
 
 mod denial_details;
@@ -52,6 +54,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Instant;
 
+use keyward_api::offline::OFFLINE_HEADER;
 use keyward_api::unchanged::UNCHANGED_HEADER;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::is_alias;
@@ -567,6 +570,9 @@ async fn execute(
     params.warn(route.endpoint.fields, &mut response);
     if matches!(route.endpoint.guard, Guard::Token) {
         response.set_mount_type(route.mount_type());
+        if request.headers.contains_key(OFFLINE_HEADER) {
+            offline::add_permit(&context, &mut response);
+        }
     }
 
     let mut response = match request.wrap_ttl {

@@ -1,12 +1,14 @@
 //! The registry of plugins: engines, APIs, jobs, workflows and node calls.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use tokio::task::JoinHandle;
 
+use crate::authorization::secret::{Authorizer, VersionSelector};
 use crate::error::Refusal;
 use crate::identity::external;
 use crate::pipeline::author::Reissue;
@@ -32,6 +34,11 @@ pub type RoleCopies = for<'a> fn(&'a Worker, Id, &'a str) -> Reply<'a, Option<St
 /// at which its holder could log in; for an authority's certificate, those that may trust what it signs.
 pub type CertificateLogins = fn(&Worker, &[u8], &[Vec<u8>]) -> Result<Vec<String>, Refusal>;
 
+/// Takes a caller who may read a version of the secret or role at a path. Returns the time until which an offline copy
+/// of it may be used, if one is permitted.
+pub type OfflinePermit =
+    fn(Authorizer<'_>, &Arc<mounts::Mount>, &str, &VersionSelector) -> Result<Option<Timestamp>, Refusal>;
+
 /// All plugins. The core knows them only through this list.
 pub struct Registry {
     /// Secrets engines, auth methods, and the system backend.
@@ -48,6 +55,8 @@ pub struct Registry {
     pub role_copies: Option<RoleCopies>,
     /// Finds the logins that would accept a new certificate.
     pub certificate_logins: Option<CertificateLogins>,
+    /// Decides whether a value may be kept for an outage.
+    pub offline_permit: Option<OfflinePermit>,
     /// APIs outside `/v1`.
     pub routers: &'static [&'static Router],
     /// Background jobs that run once on each node.
@@ -75,6 +84,7 @@ impl Default for Installed {
             reissue: None,
             role_copies: None,
             certificate_logins: None,
+            offline_permit: None,
             routers: &[],
             jobs: &[],
             tenant_jobs: &[],

@@ -56,6 +56,8 @@ prefixes! { LITERAL:
     MESSAGES = b"~notify/message/";
     /// The one row that lists the queues of channels, if there are any.
     CHANNEL_QUEUES = b"~notify/queues";
+    /// The holders of offline copies.
+    OFFLINE_COPIES = b"~offline/";
     /// The machines that pass values on.
     PASSES_ON = b"~passes-on/";
     /// Scheduled rotations that wait.

@@ -13,6 +13,7 @@
 //! | `shared`, `choices`, `successor`, `review` | the things that others may hold, and the decisions of a person |
 //! | `secrets`, `disable`, `rotate` | the exposed values, their removal, and their replacement |
 //! | `copies`, `retire` | the other places of these values, and their end |
+//! | `offline` | the offline copies of the principal and of these values |
 //! | `credentials` | the fate of each value |
 //! | `checklist`, `gaps`, `answers` | the rows; what was not searched; the steps in which a person ticks rows |
 //! | `lift` | the end of a block, with a new login |
@@ -41,6 +42,7 @@ mod issued;
 mod lift;
 mod lockout;
 mod logins;
+mod offline;
 mod open;
 mod principal;
 mod record;

@@ -16,7 +16,7 @@ use crate::principal::REVOKE_PATH;
 use crate::record::Record;
 use crate::run::Run;
 use crate::secrets::ExposedVersion;
-use crate::{changes, contain, declared, logins, retire, review, secrets, sessions, shared};
+use crate::{changes, contain, declared, logins, offline, retire, review, secrets, sessions, shared};
 
 const ACCESSORS_PATH: &str = "auth/token/accessors/";
 const HIDDEN: &str = "(hidden)";
@@ -143,6 +143,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     notes.extend(lists.findings.notes.iter().cloned());
     notes.extend(review::uncounted_note(record).filter(|_| sees_changes));
     notes.extend(declared::notes(run.worker, record));
+    notes.extend(offline::notes(run.worker, record)?);
 
     let visible = || lists.secrets.iter().filter(|it| it.is_visible && it.trace.copy_of.is_none()).take(SECRETS_MAX);
     let settings = visible().filter_map(|it| lists.findings.settings.get_key_value(&it.shown.path));

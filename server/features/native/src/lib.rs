@@ -3,6 +3,7 @@
 pub mod bulk;
 pub mod events;
 pub mod leases;
+pub mod offline;
 pub mod sdk;
 mod search;
 pub mod secrets;

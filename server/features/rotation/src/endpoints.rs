@@ -115,6 +115,7 @@ async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     if scope.may(Right::ReadMetadata) {
         shown.usage = Box::pin(usage::of(&scope, &rotation, false)).await?;
         shown.warnings.extend(Box::pin(usage::left_behind(&scope, &rotation)).await?);
+        shown.offline_copies = usage::offline_copies(&scope, &rotation)?;
         shown.warnings.extend(Box::pin(copies::of_idle_user(&scope, &rotation)).await?);
     }
 

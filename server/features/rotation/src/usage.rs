@@ -10,6 +10,7 @@ use keyward_core::runtime::pause;
 use keyward_kv::holding::VersionSet;
 use keyward_model::Timestamp;
 use keyward_secrets::store::{KV2, SecretStore};
+use keyward_usage::offline::{self, CopyRecord};
 use keyward_usage::{OldValue, Replacement, Wait};
 
 use crate::calls::describe;
@@ -113,6 +114,21 @@ pub(crate) async fn left_behind(scope: &Scope<'_>, rotation: &Rotation) -> Resul
     let old = value(rotation, &earlier, Timestamp(i64::MIN));
     let replacement = Replacement { at: Timestamp(i64::MIN), successor: Some(to), wait: Wait::Nobody };
     Ok(Box::pin(old.remaining(scope.worker, replacement)).await?.users(rotation.from, Some(to)))
+}
+
+/// Names who may start a program during an outage with a value that the rotation ends.
+pub(crate) fn offline_copies(scope: &Scope<'_>, rotation: &Rotation) -> Result<Vec<String>, Refusal> {
+    let is_ended = |version: u64| {
+        if WITHDRAWALS.contains(&rotation.state) {
+            [rotation.staged, rotation.to].contains(&Some(version))
+        } else {
+            rotation.to.is_none_or(|to| version < to)
+        }
+    };
+    let is_wanted = |copy: &CopyRecord| {
+        copy.mount == rotation.mount && copy.path == rotation.path && copy.version.is_none_or(is_ended)
+    };
+    Ok(offline::sentences(offline::held(scope.worker, &is_wanted)?))
 }
 
 /// Whether the completion ends a value that works until then, so that a program which still has it fails.

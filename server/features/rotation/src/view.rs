@@ -68,6 +68,7 @@ pub fn of(scope: &Scope<'_>, rotation: &Rotation) -> api::Rotation {
         error: rotation.error.clone(),
         usage: None,
         copies: None,
+        offline_copies: Vec::new(),
         warnings: rotation.warnings.iter().cloned().chain(postponed).collect(),
     }
 }

@@ -14,6 +14,7 @@ use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::names::{self, Directory, Kind, Party};
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::runtime::worker::Worker;
+use keyward_model::OrderBy as _;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
@@ -50,8 +51,9 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     let mut rows = Vec::new();
     let mut remarks = BTreeMap::<String, Vec<String>>::new();
     for (_, party) in &page {
-        let member = MemberAccess { last_login: logins.of(party), ..describe(worker, party)? };
         let (_, access) = caller.call(worker, &SHOW_ACCESS.with(&AccessQuery { name: party.reference() }), "").await?;
+        let offline_copy_until = access.offline_copies.into_iter().map(|copy| copy.until).max();
+        let member = MemberAccess { last_login: logins.of(party), offline_copy_until, ..describe(worker, party)? };
         for gap in access.gaps {
             remarks.entry(gap).or_default().push(member.name.clone());
         }
@@ -68,6 +70,11 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         }));
     }
 
+    let mut notes: Vec<_> = remarks.into_iter().map(|(text, names)| format!("{}: {text}", names.join(", "))).collect();
+    if after.is_empty() {
+        notes.extend(removed_holders(worker)?);
+    }
+
     let summary = Summary {
         report: "access".to_owned(),
         generated_at: worker.app.barrier.now().rounded_to_second().rfc3339(),
@@ -75,10 +82,21 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         checked: page.len() as u64,
         incomplete: !logins.gaps.is_empty(),
         gaps: logins.gaps.into_iter().collect(),
-        notes: remarks.into_iter().map(|(text, names)| format!("{}: {text}", names.join(", "))).collect(),
+        notes,
         ..Summary::default()
     };
     respond(&REPORT_ACCESS, &Report { summary, rows, next })
+}
+
+/// A note for each removed member whose disk may still have an offline copy.
+fn removed_holders(worker: &Worker) -> Result<Vec<String>, Refusal> {
+    let mut copies = keyward_usage::offline::of_removed(worker)?;
+    copies.order_by(|one, other| one.until.cmp(&other.until));
+    let ends: BTreeMap<_, _> = copies.into_iter().map(|copy| (copy.who, copy.until)).collect();
+    Ok(ends
+        .iter()
+        .map(|(who, until)| format!("{who} was removed, and may hold an offline copy until {until}"))
+        .collect())
 }
 
 /// The columns that all rows of a member share.

@@ -21,6 +21,7 @@
 //! | `dependence` | the programs that a removal would harm |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
 //! | [`holders`] | the cached versions that clients report |
+//! | [`offline`] | the copies that `keyward run` has written for an outage |
 //! | [`decisions`] | the distinct inputs of the requests that rules decided, for replay |
 
 mod callers;
@@ -44,6 +45,7 @@ mod indexer;
 mod key;
 mod members;
 mod node;
+pub mod offline;
 mod query;
 mod ranges;
 mod read;

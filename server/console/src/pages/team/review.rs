@@ -66,6 +66,7 @@ pub(super) async fn export(context: &Context) -> Outcome {
         "Path",
         "Access",
         "Until",
+        "Offline copy until",
     ]);
 
     let mut after = String::new();
@@ -97,6 +98,7 @@ fn fields(row: MemberAccess) -> Vec<Field> {
         row.path,
         row.access,
         row.until.unwrap_or_default(),
+        row.offline_copy_until.unwrap_or_default(),
     ];
     texts.into_iter().map(Field::Text).collect()
 }

@@ -29,6 +29,8 @@ pub struct Assessment {
     pub rules: Vec<Arc<str>>,
     /// The next time at which one of the caller's ACL policies, or a path in it, ends.
     pub acl_changes: Option<Timestamp>,
+    /// The longest age of an offline copy that those rules permit, in seconds.
+    pub offline_s: Option<u32>,
 }
 
 impl Worker {
@@ -79,8 +81,11 @@ impl Worker {
 
         let is_allowed = decided.0 == Outcome::Allowed && rights.scopes_cover(question.action);
         let rules = decided.1.filter(|rules| rules.effect.denies() != is_allowed);
+        let offline = rules.iter().filter(|_| !lacks_something).flat_map(|rules| &rules.offline);
+        let offline_s = offline.map(|terms| terms.age_s).max();
         Ok(Assessment {
             is_allowed,
+            offline_s,
             needs_proof: is_allowed && lacks_something,
             policy: if acl.allowed == is_allowed {
                 self.deciding_policy(session, &rights, question, now)?

@@ -2,6 +2,7 @@
 
 mod emergency;
 mod further;
+mod offline;
 
 use keyward_model::{Id, SecretUri};
 use std::borrow::Cow;

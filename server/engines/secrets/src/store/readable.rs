@@ -9,9 +9,10 @@ use keyward_core::authorization::decision::variants::ReadVariant;
 use keyward_core::authorization::secret::{Authorizer, ReadMetadata, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
+use keyward_kv::{Resolution, SecretRecord, Version};
 use keyward_model::secret_uri::Selector;
 
-use super::{KV2, rows};
+use super::{KV2, cache, read, rows};
 
 /// The reads of one secret that one caller is permitted. No method changes the audit record.
 pub struct Readable<'a> {
@@ -48,6 +49,22 @@ impl<'a> Readable<'a> {
         Ok(self.is_current_readable()?
             || self.is_readable_by_number(Some(number))?
             || self.permits_any(self.variants()?.iter().filter(is_by_alias))?)
+    }
+
+    /// The record and the version, without its value, that a permitted read of a local KV version 2 secret returns.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn live_version(&self, version: &VersionSelector) -> Result<Option<(Arc<SecretRecord>, Version)>, Refusal> {
+        let worker = self.authorizer.worker();
+        let found = cache::find(worker, self.mount.id, self.path, version)?;
+        let Some(record) = found.map(|found| Arc::clone(&found.record)) else { return Ok(None) };
+
+        let live = match record.resolve(read::selector(version), worker.app.barrier.effective_now()) {
+            Resolution::Live(live) if rows::is_disclosed(&record.attributes) => live.clone(),
+            _ => return Ok(None),
+        };
+        Ok(Some((record, live)))
     }
 
     /// Whether the caller may read the metadata or the current version, and so learn of every change.

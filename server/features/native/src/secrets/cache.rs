@@ -47,7 +47,7 @@ impl Bounds {
     pub(crate) const DEFAULT: Self = Self { guidance: Guidance::LONGEST, end: None };
 
     /// The bounds of a version that this server stores.
-    pub(super) fn of_version(record: &SecretRecord, version: &Version) -> Self {
+    pub(crate) fn of_version(record: &SecretRecord, version: &Version) -> Self {
         let mut guidance = Guidance::of_labels(|name| Some(seconds(record.custom_metadata.get(name)?)));
         if record.attributes.classification >= NEVER_STALE_FROM {
             guidance.max_stale_seconds = 0;
@@ -61,6 +61,12 @@ impl Bounds {
         let labels = metadata.and_then(|metadata| Raw::trusted(metadata).get("custom_metadata"));
         let label = |name: &str| Some(labels?.get(name)?.string().map_or(0, |text| seconds(&text)));
         Self { guidance: Guidance::of_labels(label), end }
+    }
+
+    /// The time until which a value that is read at `now` may be used during an outage.
+    pub(crate) fn outage_end(self, now: Timestamp) -> Timestamp {
+        let stale_s = i64::try_from(self.guidance.max_stale_seconds).unwrap_or(0);
+        now.plus_seconds(stale_s).min(self.end.unwrap_or(Timestamp::MAX))
     }
 
     /// Returns the guidance for the caller, who has been permitted to read the secret at `path` of the request's mount.

@@ -56,6 +56,7 @@ struct Finding {
     why: Vec<String>,
     needs: Option<String>,
     until: Option<Timestamp>,
+    offline_s: Option<u32>,
 }
 
 pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -71,7 +72,10 @@ pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     }
 
     let gaps = survey.gaps.into_iter().collect();
-    respond(&SHOW_ACCESS, &Access { party: super::describe(worker, &party)?, rights, gaps })
+    let held = party.id.map(|id| keyward_usage::offline::of_entity(worker, id)).transpose()?;
+    let (offline_copies, offline_starts) = held.unwrap_or_default();
+    let party = super::describe(worker, &party)?;
+    respond(&SHOW_ACCESS, &Access { party, rights, gaps, offline_copies, offline_starts })
 }
 
 impl<'a> Survey<'a> {
@@ -228,12 +232,14 @@ impl<'a> Survey<'a> {
     }
 
     fn right(&self, mount: &Mount, place: &str, finding: Finding, actions: Vec<String>) -> Right {
-        let Finding { allowed, why, needs, until } = finding;
+        let Finding { allowed, why, needs, until, offline_s } = finding;
         let is_counted =
             allowed && actions.iter().any(|action| matches!(action.as_str(), "read" | "use" | "issue_lease"));
         let reads =
             self.reads.iter().filter(|(id, path, _)| is_counted && *id == mount.id && overlap::contains(place, path));
         let path = format!("{}{place}", mount.path);
+        let offline =
+            offline_s.filter(|_| actions.iter().any(|action| action == "read")).map(keyward_api::offline::age);
 
         Right {
             path: path.strip_suffix('*').filter(|folder| folder.ends_with('/')).unwrap_or(&path).to_owned(),
@@ -241,6 +247,7 @@ impl<'a> Survey<'a> {
             allowed,
             why,
             needs,
+            offline,
             until: until.map(|end| end.rounded_to_second().rfc3339()),
             last_used: reads.map(|(.., last)| *last).max().map(|last| last.rounded_to_second().rfc3339()),
         }
@@ -277,8 +284,12 @@ impl<'a> Survey<'a> {
         let Some((session, mut decision)) = assess(self.worker.app.barrier.effective_now())? else {
             return Ok(Finding::default());
         };
-        let mut finding =
-            Finding { allowed: decision.is_allowed, why: self.why(session, &decision)?, ..Finding::default() };
+        let mut finding = Finding {
+            allowed: decision.is_allowed,
+            why: self.why(session, &decision)?,
+            offline_s: decision.offline_s,
+            ..Finding::default()
+        };
 
         if decision.needs_proof || (has_conditions && !decision.is_allowed) {
             let explained = self.worker.explain_decision(session, None, &question, ExplainDepth::Brief)?;
@@ -364,6 +375,7 @@ impl<'a> Survey<'a> {
             why: self.rule_causes(&ids)?,
             needs: Some(needs.to_owned()),
             until: ends.and_then(|ends| ends.into_iter().max()),
+            offline_s: None,
         })
     }
 
