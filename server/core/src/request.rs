@@ -544,6 +544,12 @@ impl Request {
         if self.is_guarded() { listed_harm(&self.headers).unwrap_or_default() } else { Accepted::ALL }
     }
 
+    /// The harm that the headers of a request to one of Keyward's own routes accept.
+    pub fn accepted_by_header(&self) -> Accepted {
+        let is_forced = self.headers.get(keyward_api::error::GUARD_HEADER).is_some_and(|value| value == "false");
+        if is_forced { Accepted::ALL } else { listed_harm(&self.headers).unwrap_or_default() }
+    }
+
     /// Whether the client is one of Keyward's, also if it accepts known harm. Only Vault's clients need Vault's result.
     pub fn is_from_keyward(&self) -> bool {
         self.headers.contains_key(keyward_api::error::GUARD_HEADER)
