@@ -47,7 +47,7 @@ pub struct Outcome {
     /// The variables that were to be removed, and did not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub absent: Vec<String>,
-    /// The credentials that a copy to a later stage gives to more readers.
+    /// The credentials that a copy to a later stage now shares with its source.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// The harm: in a dry run all of it, and otherwise what the request has accepted.

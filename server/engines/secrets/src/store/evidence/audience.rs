@@ -31,7 +31,7 @@ const ANY_KEY: &str = "any-key-of-this-secret";
 pub struct Audience {
     source: String,
     destination: String,
-    /// The new readers as the caller may know them; `None` if there are none.
+    /// The new readers as the caller may know them; `None` if there are none, and for a later stage.
     newcomers: Option<String>,
     is_later_stage: bool,
 }
@@ -72,6 +72,9 @@ impl Evidence {
         if paths.0 == paths.1 || destination.session().is_none() || destination.mount().is_fixed() {
             return Ok(Audience::default());
         }
+        if is_later_stage(&paths.0, &paths.1) {
+            return Ok(Audience { is_later_stage: true, ..Audience::default() });
+        }
         if let Some(known) = self.audiences.known.get(&paths) {
             return Ok(known.clone());
         }
@@ -90,8 +93,8 @@ impl Evidence {
         } else {
             Some("people or machines".to_owned())
         };
-        let is_later_stage = is_later_stage(&paths.0, &paths.1);
-        let audience = Audience { source: paths.0.clone(), destination: paths.1.clone(), newcomers, is_later_stage };
+        let audience =
+            Audience { source: paths.0.clone(), destination: paths.1.clone(), newcomers, is_later_stage: false };
         self.audiences.known.insert(paths, audience.clone());
         Ok(audience)
     }
@@ -100,7 +103,7 @@ impl Evidence {
 impl Audience {
     /// The finding if a credential arrives at the destination. `variable` is its name, if the caller may know that.
     pub fn exposure(&self, variable: Option<&str>) -> Option<Finding> {
-        let newcomers = self.newcomers.as_ref().filter(|_| !self.is_later_stage)?;
+        let newcomers = self.newcomers.as_ref()?;
         let credential = variable.map_or_else(|| "a credential".to_owned(), |name| format!("`{}`", printable(name)));
         let source = quoted(&self.source);
         let destination = quoted(&self.destination);
@@ -112,9 +115,9 @@ impl Audience {
         Some(Finding { variable: variable.map(str::to_owned), ..finding })
     }
 
-    /// Whether the copy goes to a later stage that has new readers. That is no finding, but its outcome says so.
+    /// Whether the copy goes to a later stage. That is no finding, but its outcome names the shared credentials.
     pub fn is_shared(&self) -> bool {
-        self.is_later_stage && self.newcomers.is_some()
+        self.is_later_stage
     }
 }
 
