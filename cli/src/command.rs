@@ -17,6 +17,7 @@ pub(crate) mod egress;
 pub(crate) mod exec;
 pub(crate) mod generic;
 pub(crate) mod grant;
+pub(crate) mod group;
 pub(crate) mod incident;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -10,9 +10,9 @@ use keyward_sdk::Patience;
 use self::args::{Cli, Command};
 use crate::command::{
     access, agent, alias, approvals, audit, auth, authz, break_glass, completion, database, doctor, egress, exec,
-    generic, grant, incident, kv, lease, login, logout, machine, mfa, migrate, namespace, notifications, operator,
-    path_help, people, pki, policy, print, report, rotate, run, secrets, server, setup, ssh, status, tenant, token,
-    transit, variables, version, watch,
+    generic, grant, group, incident, kv, lease, login, logout, machine, mfa, migrate, namespace, notifications,
+    operator, path_help, people, pki, policy, print, report, rotate, run, secrets, server, setup, ssh, status, tenant,
+    token, transit, variables, version, watch,
 };
 use crate::error::CliError;
 use crate::session::{LoginNeeds, Purpose, Session};
@@ -178,6 +178,7 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
         Command::Grant(command) => grant::run(session, &command),
         Command::Access(command) => access::run(session, &command),
         Command::People(command) => people::run(session, &command),
+        Command::Group(command) => group::run(session, &command),
         Command::Machine(command) => machine::run(session, &command),
         Command::Notifications(command) => notifications::run(session, &command),
         Command::Exec(command) => exec::run(session, &command),

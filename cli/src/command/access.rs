@@ -17,6 +17,9 @@ use crate::error::CliError;
 use crate::shared::members::{fetch, print_notes};
 use crate::shared::secret;
 
+/// The exit code if the entry is gone, but its holder still has the access.
+const STILL_ALLOWED: u8 = 3;
+
 /// The `access` subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -27,7 +30,7 @@ pub(crate) enum Command {
     Allow {
         #[command(flatten)]
         entry: EntryArguments,
-        /// The last day in UTC, a time, or a duration such as 30d [default: no end]
+        /// The last day in UTC, a time, a duration such as 30d, or `never` [default: the present end]
         #[arg(long, value_name = "DATE")]
         until: Option<String>,
         /// Values are read or used only for this purpose; separate several by commas
@@ -37,7 +40,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DURATION")]
         offline: Option<String>,
     },
-    /// Remove an entry that `allow` made
+    /// Remove an entry that `allow` made (exit code 3 if something else still gives the access)
     Remove(EntryArguments),
     /// Give older `write` entries and the administrators' policy the rights that new ones have
     Renew,
@@ -108,12 +111,14 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn change(session: &mut Session, call: &Call<EntryResult>, done: &str) -> Result<(), CliError> {
     session.output.check_fields(&["document", "principal", "until"])?;
-    let EntryResult { entry, pending, notes } = session.client()?.plain().call(call)?;
+    let EntryResult { entry, pending, absent, still_allowed, notes } = session.client()?.plain().call(call)?;
     print_notes(session, &notes);
     require_in_force(pending.as_deref())?;
     let end = entry.until.as_ref().map(|end| format!(", until {end}")).unwrap_or_default();
+    let done = if absent { "nothing to remove, there is no entry" } else { done };
     let text = format!("{done}: {} {} {}{}{end}", entry.who, entry.level.name(), entry.path, entry.limits());
-    session.output.print_result(&json!(entry), &printable(&text))
+    session.output.print_result(&json!(entry), &printable(&text))?;
+    if still_allowed { Err(CliError::Quiet(STILL_ALLOWED)) } else { Ok(()) }
 }
 
 fn renew(session: &mut Session) -> Result<(), CliError> {

@@ -15,13 +15,13 @@ use keyward_sdk::Error;
 
 use super::Session;
 use crate::error::CliError;
-use crate::shared::members::{Change, Remove, Rename, change, list, remove, rename, send};
+use crate::shared::members::{Change, Remove, Rename, change, list, remove, rename, require_shown, send};
 use crate::terminal::input;
 
 /// The `people` subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Add a person, and print the link with which they choose a password
+    /// Add a person unless they exist, and print the link with which they choose a password
     #[command(
         after_help = "Examples:\n  keyward people add ann -group=developers\n  keyward people add bob -admin -sso=bob@acme.example"
     )]
@@ -110,6 +110,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Rename(arguments) => rename(session, &RENAME_PERSON, arguments),
         Command::Remove(arguments) => remove(session, &REMOVE_PERSON, arguments),
         Command::Invite { name, reset, fallback } => {
+            require_shown(session, "link", "give -field=link, or none")?;
             let request = InvitationRequest { reset: *reset, fallback: *fallback };
             send(session, &INVITE_PERSON.at([name], &request), &["link"])
         }

@@ -71,7 +71,7 @@ pub(crate) enum Command {
     /// After a leak: contain a principal or a secret, and replace what is exposed
     #[command(subcommand)]
     Incident(crate::command::incident::Command),
-    /// End the access of a person who leaves, and hand their schedules and service tokens to a successor
+    /// End the access of a person who leaves, and hand their schedules, egress rules and service tokens to a successor
     Offboard(crate::command::incident::Offboard),
     /// Reports: who reads what, denials, unread, stale and unowned secrets, exposure after a leak
     #[command(subcommand)]
@@ -113,6 +113,9 @@ pub(crate) enum Command {
     /// Give a CI job, a pod or another program its login
     #[command(subcommand)]
     Machine(crate::command::machine::Command),
+    /// Add, list and remove groups of people and machines
+    #[command(subcommand)]
+    Group(crate::command::group::Command),
     /// Webhooks that hear of emergencies and approvals, such as Slack and Teams
     #[command(subcommand)]
     Notifications(crate::command::notifications::Command),

@@ -8,7 +8,7 @@ use keyward_api::routes::team::{GET_CONNECTION, LIST_PEOPLE};
 use keyward_api::team::{
     Member, MemberChange, MemberQuery, MemberRemoval, MemberResult, Members, NameChange, invitation_link,
 };
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::{Client, is_loopback, parse_address};
 use serde::de::DeserializeOwned;
@@ -18,6 +18,9 @@ use super::confirm::Force;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::responses::all_pages;
+
+/// The fields of a result that are shown only once.
+const CREDENTIALS: [&str; 2] = ["link", "secret_id"];
 
 /// Arguments of `people change` and `machine change`.
 #[derive(Args)]
@@ -37,6 +40,8 @@ pub(crate) struct Change {
     /// Give the auditors' policy; `-auditor=false` takes it away
     #[arg(long, value_name = "BOOL")]
     auditor: Option<bool>,
+    #[command(flatten)]
+    force: Force,
 }
 
 /// Arguments of `people rename` and `machine rename`.
@@ -62,10 +67,18 @@ pub(crate) fn list(session: &mut Session, route: &Route<MemberQuery, Members>) -
     let members =
         all_pages(|after| fetch(&client, &route.with(&MemberQuery { after })).map(|page| (page.members, page.next)))?;
 
+    let has_secret_ids = members.iter().any(|member| !member.secret_ids.is_empty());
+    let mut headers = vec!["Name", "Groups", "Login"];
+    headers.extend(has_secret_ids.then_some("Secret ids last used"));
+    headers.push("Status");
+
     let row = |it: &Member| {
-        vec![printable(it.label.as_ref().unwrap_or(&it.name)), joined(&it.groups), joined(&it.logins), status(it)]
+        let mut cells = vec![printable(it.label.as_ref().unwrap_or(&it.name)), joined(&it.groups), joined(&it.logins)];
+        cells.extend(has_secret_ids.then(|| joined(&it.secret_id_uses())));
+        cells.push(status(it));
+        cells
     };
-    session.output.rows(&json!(members), &["Name", "Groups", "Login", "Status"], members.iter().map(row))
+    session.output.rows(&json!(members), &headers, members.iter().map(row))
 }
 
 pub(crate) fn change(
@@ -73,14 +86,21 @@ pub(crate) fn change(
     route: &Route<MemberChange, MemberResult, 1>,
     given: &Change,
 ) -> Result<(), CliError> {
-    let change = MemberChange {
-        passes_on: None,
-        join: given.join.clone(),
-        leave: given.leave.clone(),
-        admin: given.admin,
-        auditor: given.auditor,
-    };
-    send(session, &route.at([&given.name], &change), &[])
+    let client = prepare(session, &[])?;
+    let result = given.force.send(|accepted| {
+        let change = MemberChange {
+            passes_on: None,
+            join: given.join.clone(),
+            leave: given.leave.clone(),
+            admin: given.admin,
+            auditor: given.auditor,
+            force: accepted.clone(),
+        };
+        client.call(&route.at([&given.name], &change))
+    })?;
+
+    print_notes(session, &result.notes);
+    print_member(session, &result, None)
 }
 
 pub(crate) fn rename(
@@ -97,7 +117,7 @@ pub(crate) fn remove(
     given: &Remove,
 ) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let removed = given.force.send(|force| client.find(&route.at([&given.name], &MemberRemoval { force })))?;
+    let removed = given.force.send(|it| client.find(&route.at([&given.name], &MemberRemoval { force: it.clone() })))?;
     let absent = || CliError::Absent(printable(&format!("there is no `{}`", given.name)), None);
     let result = removed.ok_or_else(absent)?;
     session.output.print_status(&format!("removed {}", printable(&given.name)))?;
@@ -107,19 +127,16 @@ pub(crate) fn remove(
 
 /// Sends a change, and prints the member with the further `fields` of the result.
 pub(crate) fn send(session: &mut Session, call: &Call<MemberResult>, fields: &[&str]) -> Result<(), CliError> {
-    // A credential is shown only once, so everything that could keep it from being printed comes before the request.
-    check_field_flag(session, fields)?;
-    let client = session.client()?;
-    if client.wrap_ttl().is_some() {
-        let advice = "for a machine, `keyward write -f -wrap-ttl=10m auth/approle/role/NAME/secret-id` can";
-        return Err(CliError::Usage(format!("this command cannot wrap its output; {advice}")));
-    }
+    let client = prepare(session, fields)?;
 
     // The further fields of a person are a link or a login command, which need the server's public address.
     let prints_login = call.request.route.path.starts_with(LIST_PEOPLE.declaration.path) && !fields.is_empty();
     let connection = if prints_login { Some(public_connection(session)?) } else { None };
 
     let mut result = client.call(call)?;
+    if result.unchanged {
+        report_repetition(session, &result.member)?;
+    }
     print_notes(session, &result.notes);
 
     let mut link = None;
@@ -147,6 +164,42 @@ pub(crate) fn send(session: &mut Session, call: &Call<MemberResult>, fields: &[&
     let Some(instructions) = result.manifest.or(result.instructions) else { return Ok(()) };
     let lines: Vec<_> = instructions.lines().map(printable).collect();
     session.output.text(&format!("\n{}\n", lines.join("\n")))
+}
+
+/// Refuses a `-field` that would hide the `credential` with which a command replaces one that is in use.
+pub(crate) fn require_shown(session: &Session, credential: &str, advice: &str) -> Result<(), CliError> {
+    if session.output.field().is_none_or(|field| field == credential) {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!(
+        "this -field would show the new `{credential}` to nobody, although the old one ends; nothing was changed\n  {advice}"
+    )))
+}
+
+/// A credential is shown only once, so everything that could keep it from being printed comes before the request.
+fn prepare(session: &mut Session, fields: &[&str]) -> Result<Client, CliError> {
+    check_field_flag(session, fields)?;
+    let client = session.client()?;
+    if client.wrap_ttl().is_some() {
+        let advice = "for a machine, `keyward write -f -wrap-ttl=10m auth/approle/role/NAME/secret-id` can";
+        return Err(CliError::Usage(format!("this command cannot wrap its output; {advice}")));
+    }
+    Ok(client)
+}
+
+/// Says that an `add` has found its member. It fails if `-field` asks for a credential, since none was made.
+fn report_repetition(session: &mut Session, member: &Member) -> Result<(), CliError> {
+    let name = printable(&member.name);
+    let Some(field) = session.output.field().filter(|field| CREDENTIALS.contains(field)) else {
+        session
+            .output
+            .hint(&format!("`{name}` already exists as asked: nothing was changed, and no credential was made"));
+        return Ok(());
+    };
+
+    let command = if field == "link" { "people invite" } else { "machine rotate" };
+    let hint = format!("`keyward {command} {}` makes a new one", quoted(&name));
+    Err(CliError::Absent(format!("`{name}` already exists, and its `{field}` was shown only once"), Some(hint)))
 }
 
 /// Fails if `-field` names neither a field of a member nor one of `fields`.
@@ -224,6 +277,7 @@ fn status(member: &Member) -> String {
     let has_passed = |end: &str| Timestamp::parse_rfc3339(end).is_some_and(|end| end <= SystemClock.now());
     let state = match &member.invited_until {
         _ if member.blocked => "blocked".to_owned(),
+        _ if member.login_deleted => "role deleted".to_owned(),
         Some(end) if has_passed(end) => "invitation ended".to_owned(),
         Some(end) => format!("invited until {}", printable(end)),
         None if member.login_ended => "no valid secret id".to_owned(),
