@@ -1,12 +1,14 @@
 //! `secrets`: management of secrets engines.
 
+mod repetition;
 mod store;
 
 use clap::{Args, Subcommand};
+use keyward_api::error::Code;
 use keyward_api::mounts::{MountEntry, MountTable};
 use keyward_api::parse;
 use keyward_model::text::quoted;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error};
 use serde_json::{Map, Value, json};
 
 use super::Session;
@@ -27,7 +29,7 @@ pub(crate) enum Command {
         #[arg(long)]
         detailed: bool,
     },
-    /// Enable a secrets engine
+    /// Enable a secrets engine, unless it is enabled with these settings already
     Enable(Box<Enable>),
     /// Disable a secrets engine and delete all its data
     Disable {
@@ -145,7 +147,13 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 body["local"] = true.into();
             }
 
-            let response = client.post(&format!("sys/mounts/{path}"), &body)?;
+            let response = match client.post(&format!("sys/mounts/{path}"), &body) {
+                // Vault's scripts may rely on the error.
+                Err(Error::Refused(refusal)) if refusal.is(Code::PATH_IN_USE) && !session.output.has_vault_words() => {
+                    return repetition::report(session, &client, path, &body, refusal);
+                }
+                other => other?,
+            };
             session.output.warnings(&response.body);
             check_regions(session, &client, path, &body)?;
             warn_of_name(session, path);

@@ -54,6 +54,9 @@ pub struct Party {
     pub groups: Vec<String>,
     /// Whether its tokens and logins are refused.
     pub disabled: bool,
+    /// The ids of the entities that were merged into it, which older audit records have.
+    #[serde(default)]
+    pub merged: Vec<String>,
 }
 
 /// The query of a search. `name` takes the place of `ids`, and both that of `q`.
@@ -66,6 +69,8 @@ pub struct PartyQuery {
     pub q: Option<String>,
     /// A whole name, whose readings are wanted.
     pub name: Option<String>,
+    /// With `name`: if nobody has that name, find those who had it.
+    pub former: Option<bool>,
     /// Ids of entities and groups, separated by commas.
     pub ids: Option<String>,
     /// Only parties of this kind.

@@ -30,6 +30,8 @@ pub struct Filter {
     pub resources: Vec<String>,
     /// Calling tokens, as the accessor hashes used in records.
     pub tokens: Vec<String>,
+    /// Ids of the entities that called.
+    pub subjects: Vec<String>,
     /// References in `auth.origins`.
     pub origins: Vec<String>,
     /// Start time, inclusive.
@@ -307,6 +309,7 @@ impl Filter {
             memmem::find(auth, token.as_bytes()).or(memmem::find(subject, token.as_bytes())).is_some()
         };
 
+        let is_subject = |id: &String| memmem::find(subject, format!("\"{id}\"").as_bytes()).is_some();
         let has_origin = |origin: &String| memmem::find(auth, format!("\"{origin}\"").as_bytes()).is_some();
         let is_object = |wanted: &String| {
             memmem::find(change, wanted.as_bytes()).is_some_and(|at| change.get(at + wanted.len()) == Some(&b'.'))
@@ -319,6 +322,7 @@ impl Filter {
             && (!self.events.is_empty() || !asks_for_nonce)
             && (!self.rights || changes_rights)
             && (!self.denied || outcome == Some("deny"))
+            && (self.subjects.is_empty() || self.subjects.iter().any(is_subject))
             && (self.origins.is_empty() || self.origins.iter().any(has_origin))
             && (self.tokens.is_empty() || self.tokens.iter().any(called));
         if !is_match {

@@ -1,6 +1,7 @@
 //! `audit search`: searches local audit files, or has the cluster search. The server translates between secret paths
 //! and the references in records.
 
+mod callers;
 mod cluster;
 mod names;
 mod results;
@@ -33,7 +34,7 @@ const DAMAGED_MAX: u64 = 20;
 /// Arguments of `audit search`.
 #[derive(Args)]
 #[command(
-    after_help = "Times are RFC 3339 (2026-01-31, 2026-01-31T08:00:00Z) or a duration before now (30m, 12h, 7d).\nWithout -from, the server searches all nodes, which requires `update` on `sys/audit-search`.\nResolving references to names requires `update` on `audit/resolve`; otherwise the references are shown. Each lookup is audited.\nExit codes: 0 success, 1 damaged lines or a node were skipped, otherwise as for other commands.\n\nExamples:\n  keyward audit search -secret=secret/app -action=read -since=24h\n  keyward audit search -variable=secret/prod/shop#STRIPE_KEY\n  keyward audit search -rights -secret=secret/prod/\n  keyward audit search -token-accessor=8609694a… -format=json\n  keyward audit search -denied -since=2026-01-31 -from node1/audit node2/audit"
+    after_help = "Times are RFC 3339 (2026-01-31, 2026-01-31T08:00:00Z) or a duration before now (30m, 12h, 7d).\nWithout -from, the server searches all nodes, which requires `update` on `sys/audit-search`.\nResolving references to names requires `update` on `audit/resolve`; otherwise the references are shown. Each lookup is audited.\nExit codes: 0 success, 1 damaged lines or a node were skipped, otherwise as for other commands.\n\nExamples:\n  keyward audit search -secret=secret/app -action=read -since=24h\n  keyward audit search -variable=secret/prod/shop#STRIPE_KEY\n  keyward audit search -who=billing -since=7d\n  keyward audit search -rights -secret=secret/prod/\n  keyward audit search -token-accessor=8609694a… -format=json\n  keyward audit search -denied -since=2026-01-31 -from node1/audit node2/audit"
 )]
 pub(crate) struct Search {
     /// Only records about this secret, as for `keyward kv get`; a folder with a slash at its end; or a reference (`rr1.…`)
@@ -45,6 +46,9 @@ pub(crate) struct Search {
     /// Only records about this user, entity, mount or other object, by its path in the API: `identity/entity/name/bob`
     #[arg(long, value_name = "PATH")]
     object: Vec<String>,
+    /// Only logins and requests of this person or machine, even if they were removed
+    #[arg(long, value_name = "NAME")]
+    who: Vec<String>,
     /// Only requests by the token with this accessor, even if it has expired or was revoked
     #[arg(long, value_name = "ACCESSOR")]
     token_accessor: Vec<String>,
@@ -111,6 +115,7 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
             .iter()
             .map(|name| TokenAuditId::of(keyward_core::pipeline::names::accessor(name)).hex)
             .collect(),
+        subjects: callers::entities(session, &arguments.who)?,
         origins: arguments.origin.clone(),
         since: arguments.since,
         until: arguments.until,

@@ -64,7 +64,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 async fn find(worker: &Worker, query: &PartyQuery) -> Result<Listing, Refusal> {
     let mut found = if let Some(name) = &query.name {
-        names::find(worker, name)?
+        if query.former == Some(true) { with_former(worker, name)? } else { names::find(worker, name)? }
     } else if let Some(ids) = &query.ids {
         of_ids(worker, ids)?
     } else {
@@ -74,6 +74,11 @@ async fn find(worker: &Worker, query: &PartyQuery) -> Result<Listing, Refusal> {
 
     found.retain(|party| query.kind.is_none_or(|kind| party.kind == kind));
     Ok(names::listing(found))
+}
+
+fn with_former(worker: &Worker, name: &str) -> Result<Vec<Party>, Refusal> {
+    let found = names::find_with_former(worker, name)?;
+    if found.is_empty() { names::find_by_deleted_role(worker, name) } else { Ok(found) }
 }
 
 fn of_ids(worker: &Worker, ids: &str) -> Result<Vec<Party>, Refusal> {
@@ -90,6 +95,7 @@ fn describe(worker: &Worker, party: &Party) -> Result<api::Party, Refusal> {
         groups.extend(rows::group(&mut state, id)?.map(|group| group.name));
     }
     groups.sort_unstable();
+    let entity = party.id.map(|id| rows::entity(&mut state, id)).transpose()?.flatten();
 
     Ok(api::Party {
         kind: party.kind,
@@ -100,5 +106,6 @@ fn describe(worker: &Worker, party: &Party) -> Result<api::Party, Refusal> {
         logins: party.logins.iter().map(Login::name).collect(),
         groups,
         disabled: party.disabled,
+        merged: entity.into_iter().flat_map(|entity| entity.merged).map(Id::to_uuid).collect(),
     })
 }

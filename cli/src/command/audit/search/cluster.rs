@@ -113,6 +113,7 @@ fn query(filter: &Filter) -> SearchRequest {
         denied: filter.denied,
         rights: filter.rights,
         refs: any(&filter.resources),
+        subjects: any(&filter.subjects),
         origins: any(&filter.origins),
         actions: any(&filter.actions),
         event: only(&filter.events),

@@ -80,5 +80,6 @@ pub(super) fn from_entity(entity: &Value) -> Option<Party> {
         logins: Vec::new(),
         groups: Vec::new(),
         disabled: entity["disabled"] == true,
+        merged: Vec::new(),
     })
 }
