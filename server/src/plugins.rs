@@ -64,6 +64,7 @@ pub static REGISTRY: Registry = Registry {
     reissue: Some(keyward_auth::external::reissue),
     role_copies: Some(keyward_rotation::copies::of_role),
     certificate_logins: Some(cert::logins_of),
+    egress_hand_over: Some(keyward_execute::rules::hand_over),
     offline_permit: Some(keyward_native::offline::permit),
     routers: &[&rest::ROUTER],
     jobs: &[

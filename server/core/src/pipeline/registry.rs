@@ -8,10 +8,11 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 use tokio::task::JoinHandle;
 
+use crate::authorization::secret::Authorizer;
 use crate::authorization::secret::{Authorizer, VersionSelector};
 use crate::error::Refusal;
 use crate::identity::external;
-use crate::pipeline::author::Reissue;
+use crate::pipeline::author::{Author, Reissue};
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::login::LoginMfa;
 use crate::pipeline::revocations::RevocationKind;
@@ -25,7 +26,7 @@ use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::runtime::workflow::{Runner, Workflow};
 use crate::tables::engine::{EngineType, EngineTypes, MountPoint};
-use crate::tables::mounts;
+use crate::tables::mounts::{self, Mount};
 
 /// Takes a mount and a role, and returns the reason why the role's former password must keep working, if there is one.
 pub type RoleCopies = for<'a> fn(&'a Worker, Id, &'a str) -> Reply<'a, Option<String>>;
@@ -38,6 +39,11 @@ pub type CertificateLogins = fn(&Worker, &[u8], &[Vec<u8>]) -> Result<Vec<String
 /// of it may be used, if one is permitted.
 pub type OfflinePermit =
     fn(Authorizer<'_>, &Arc<mounts::Mount>, &str, &VersionSelector) -> Result<Option<Timestamp>, Refusal>;
+
+/// Takes the caller, a folder, a test for the authors who leave, and their successor. Makes the successor the author
+/// of their egress rules there.
+pub type EgressHandOver =
+    for<'a> fn(Authorizer<'a>, (&'a Mount, &'a str), &'a dyn Fn(&Author) -> bool, &'a Author) -> Reply<'a, ()>;
 
 /// All plugins. The core knows them only through this list.
 pub struct Registry {
@@ -57,6 +63,8 @@ pub struct Registry {
     pub certificate_logins: Option<CertificateLogins>,
     /// Decides whether a value may be kept for an outage.
     pub offline_permit: Option<OfflinePermit>,
+    /// Hands egress rules over in an offboarding.
+    pub egress_hand_over: Option<EgressHandOver>,
     /// APIs outside `/v1`.
     pub routers: &'static [&'static Router],
     /// Background jobs that run once on each node.
@@ -84,6 +92,7 @@ impl Default for Installed {
             reissue: None,
             role_copies: None,
             certificate_logins: None,
+            egress_hand_over: None,
             offline_permit: None,
             routers: &[],
             jobs: &[],

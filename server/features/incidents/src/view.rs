@@ -11,7 +11,7 @@ use keyward_core::pipeline::names;
 use keyward_policy::Operation;
 
 use crate::checklist::Checklist;
-use crate::inventory::{EGRESS_LIST, SCHEDULE};
+use crate::inventory::setting_kind;
 use crate::principal::REVOKE_PATH;
 use crate::record::Record;
 use crate::run::Run;
@@ -81,7 +81,7 @@ pub(crate) async fn conceal(run: &Run<'_>, summaries: &mut [Summary], items: &mu
     conceal_credentials(run, summaries, items)?;
     label(run, summaries.iter_mut().filter_map(|it| it.closed_by.as_mut()))?;
     let targets = summaries.iter_mut().filter(|it| it.kind == Kind::Secret).map(|it| &mut it.target);
-    let settings = items.iter_mut().filter(|it| it.kind == SCHEDULE || it.kind == EGRESS_LIST).map(|it| &mut it.name);
+    let settings = items.iter_mut().filter(|it| setting_kind(it).is_some()).map(|it| &mut it.name);
     let paths: Vec<&mut String> = targets.chain(settings).collect();
     let visible = secrets::visible(run, &paths.iter().map(|path| path.as_str()).collect::<Vec<_>>()).await?;
     paths.into_iter().filter(|path| !visible.contains(path.as_str())).for_each(|path| *path = HIDDEN.into());
