@@ -192,7 +192,7 @@ impl Session {
 
         let own = client.target();
         let (trust, authority) = self.configured_trust(&own.address, true)?;
-        if !matches!(trust, Trust::File(_) | Trust::Directory(_) | Trust::Text(_)) {
+        if !matches!(trust, Trust::File(_) | Trust::Directory(_) | Trust::Text(_) | Trust::TextOrSystem(_)) {
             return Ok(client.plain());
         }
 
@@ -405,6 +405,16 @@ impl Session {
             Ok(hints(format!("{} (from {})", found.value, found.origin)))
         };
 
+        // A flag names the only authorities, whatever the variables say.
+        let has_flag = global.ca_cert.is_some() || global.ca_path.is_some();
+        let named = |trust: Trust, mut authority: Authority| -> Result<(Trust, Authority), CliError> {
+            if has_flag || !env.flag("TRUST_SYSTEM")? {
+                return Ok((trust, authority));
+            }
+            authority.trusted.push_str(", and the authorities that this machine knows");
+            Ok((trust.or_system()?, authority))
+        };
+
         // The first source that is set decides.
         if let Some(pem) = &self.pinned_ca {
             return Ok((Trust::Text(pem.clone()), hints("the CA of the link".into())));
@@ -414,19 +424,19 @@ impl Session {
         }
         if let Some(found) = env.choose(global.ca_cert.as_deref(), "--ca-cert", "CACERT") {
             let authority = hints_for_path(&found)?;
-            return Ok((Trust::File(found.value), authority));
+            return named(Trust::File(found.value), authority);
         }
         // The flag -ca-path overrides this variable, but the variable for a directory does not.
         if global.ca_path.is_none()
             && let Some(found) = env.find("CACERT_BYTES")
         {
-            return Ok((Trust::Text(found.value), hints(format!("the certificates in {}", found.origin))));
+            return named(Trust::Text(found.value), hints(format!("the certificates in {}", found.origin)));
         }
         if let Some(found) = env.choose(global.ca_path.as_deref(), "--ca-path", "CAPATH") {
             let authority = hints_for_path(&found)?;
             // Vault's command line also takes one file.
             let is_file = Path::new(&found.value).is_file();
-            return Ok((if is_file { Trust::File(found.value) } else { Trust::Directory(found.value) }, authority));
+            return named(if is_file { Trust::File(found.value) } else { Trust::Directory(found.value) }, authority);
         }
         if let Some(ca) = env.stored_ca(&self.login_addresses()) {
             let path = ca.display().to_string();

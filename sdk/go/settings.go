@@ -24,6 +24,7 @@ type settings struct {
 	bindsToken, hasBindsToken bool
 	dpopKeyFile               string
 	caFile, caPEM, serverName string
+	trustsSystem              bool
 	certFile, keyFile         string
 	namespace, purpose        string
 	timeout, retryTime        time.Duration
@@ -86,6 +87,13 @@ func (s *settings) readEnvironment() (err *Error) {
 		}
 	}
 	if s.caFile == "" && s.caPEM == "" {
+		if name, value := s.env.find("TRUST_SYSTEM"); name != "" {
+			trusts, err := strconv.ParseBool(value)
+			if err != nil {
+				return configError("%s must be true or false", name)
+			}
+			s.trustsSystem = trusts
+		}
 		if name, value := s.env.find("CACERT", "CACERT_BYTES"); strings.HasSuffix(name, "_BYTES") {
 			s.caPEM = value
 		} else {

@@ -55,9 +55,12 @@ func (l *storedLogins) authority(tokenFile string) string {
 
 // setServer takes checked settings.
 func (l *storedLogins) setServer(s *settings) {
-	l.ca = trim(s.caPEM)
-	if s.caFile != "" {
-		l.ca, _ = readFile(s.caFile) // the transport reports an error
+	// An authority identifies the server only if no other is trusted.
+	if !s.trustsSystem {
+		l.ca = trim(s.caPEM)
+		if s.caFile != "" {
+			l.ca, _ = readFile(s.caFile) // the transport reports an error
+		}
 	}
 	for _, address := range s.addresses {
 		u, _ := url.Parse(address)

@@ -72,6 +72,12 @@ func tlsConfig(s *settings) (*tls.Config, *Error) {
 	}
 	if pem != "" {
 		config.RootCAs = x509.NewCertPool()
+		if s.trustsSystem {
+			// A container may have no authorities of its own.
+			if system, err := x509.SystemCertPool(); err == nil {
+				config.RootCAs = system
+			}
+		}
 		if !config.RootCAs.AppendCertsFromPEM([]byte(pem)) {
 			return nil, configError("%s holds no PEM certificate", source)
 		}

@@ -26,10 +26,11 @@ pub(super) const GROUPS: &str = "/etc/group";
 const INJECTOR_SINK: &str = "/home/vault/.vault-token";
 
 /// Settings of the `vault` block, each with the environment variable that overrides it.
-const CONNECTION: [(&str, &str); 10] = [
+const CONNECTION: [(&str, &str); 11] = [
     ("address", "ADDR"),
     ("ca_cert", "CACERT"),
     ("ca_path", "CAPATH"),
+    ("trust_system", "TRUST_SYSTEM"),
     ("client_cert", "CLIENT_CERT"),
     ("client_key", "CLIENT_KEY"),
     ("tls_server_name", "TLS_SERVER_NAME"),

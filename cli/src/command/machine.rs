@@ -215,6 +215,7 @@ fn address_and_ca(session: &Session, given: &LoginOptions) -> Result<(String, Op
         Trust::System if has_root => Some(String::new()),
         Trust::Text(pem) => Some(pem::certificates(pem)),
         Trust::File(path) => of_file(path),
+        Trust::TextOrSystem(pem) if !has_root => Some(pem::certificates(pem)),
         Trust::FileOrSystem(path) if !has_root => of_file(path),
         _ => None,
     };

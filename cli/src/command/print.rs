@@ -41,7 +41,7 @@ fn authority(session: &mut Session) -> Result<(), CliError> {
     let client = session.client_with(None)?;
     let pem = match &client.target().trust {
         Trust::File(path) | Trust::FileOrSystem(path) => input::document(path)?,
-        Trust::Text(pem) => pem.clone().into(),
+        Trust::Text(pem) | Trust::TextOrSystem(pem) => pem.clone().into(),
         _ => {
             return Err(CliError::Local(
                 "no CA file is known for this address: run this on the server's machine\n\

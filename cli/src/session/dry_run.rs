@@ -79,7 +79,7 @@ fn curl(client: &Client, request: &Request<'_>, headers: &[String]) -> String {
 
     if base.scheme() == "https" {
         match &target.trust {
-            Trust::System | Trust::Text(_) => {}
+            Trust::System | Trust::Text(_) | Trust::TextOrSystem(_) => {}
             Trust::File(path) | Trust::FileOrSystem(path) => option("--cacert", path),
             Trust::Directory(path) => option("--capath", path),
             Trust::SkipVerify => words.push("--insecure".into()),

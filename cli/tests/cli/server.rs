@@ -527,3 +527,49 @@ fn self_signed_certificate_is_its_own_authority() {
     }
     server.stop();
 }
+
+#[test]
+fn a_certificate_that_the_system_trusts_locks_no_machine_out() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let write = |name: &str, text: &str| std::fs::write(home.join(name), text).unwrap();
+    let port = keyward_tests::reservation::Port::reserve();
+    let config = format!("data = 'kept'\n[listen]\naddress = '{}'\n", port.address());
+    write("keyward.toml", &config);
+    let server = Server::start(home, &["--config=keyward.toml"], "listens on");
+
+    let out = |line: &str| run_ok(home, &line.split(' ').collect::<Vec<_>>(), "");
+    let init: Value = serde_json::from_str(&out("operator init -format=json")).unwrap();
+    run_ok(home, &["login", "-no-print"], init["root_token"].as_str().unwrap());
+    out("secrets enable -path=secret kv-v2");
+    out("set -secret=secret/prod/billing KEY=stored");
+    write("billing.sh", &out("machine add billing -field=instructions"));
+    write("billing.secret-id", &out("machine rotate billing -field=secret_id"));
+    out("access allow billing read secret/prod/billing");
+
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    write("cert.pem", &own.cert.pem());
+    write("key.pem", &own.signing_key.serialize_pem());
+    let machine = tempfile::tempdir().unwrap();
+    let starts = |step: &str| {
+        let script = format!(". ./billing.sh; {step}; \"$0\" run -env '*=secret/prod/billing' -- printenv KEY");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_keyward")]).env_clear().current_dir(home);
+        // This file stands for the authorities of the system.
+        shell.env("SSL_CERT_FILE", "cert.pem").env("HOME", machine.path()).env("PATH", "/usr/bin:/bin");
+        shell.output().unwrap().stdout == b"stored\n"
+    };
+    assert!(starts("true"));
+
+    write("keyward.toml", &format!("{config}tls = 'files'\ncertificate = 'cert.pem'\nkey = 'key.pem'\n"));
+    let warns = || out("server check-config keyward.toml").contains("KEYWARD_TRUST_SYSTEM");
+    assert!(warns());
+    server.stop();
+    let server = Server::start(home, &["--config=keyward.toml"], "listens on");
+
+    assert!(starts("true"));
+    assert!(!starts("unset KEYWARD_TRUST_SYSTEM"), "CACERT_BYTES alone names the only authorities");
+    assert!(starts("unset KEYWARD_TRUST_SYSTEM; KEYWARD_CACERT_BYTES=$KEYWARD_CACERT_BYTES$(echo; cat cert.pem)"));
+    assert!(!warns());
+    server.stop();
+}

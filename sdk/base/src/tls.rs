@@ -29,8 +29,27 @@ pub enum Trust {
     Directory(String),
     /// Only certificates signed by a CA in this PEM text.
     Text(String),
+    /// Certificates signed by a CA in this PEM text or trusted by the operating system.
+    TextOrSystem(String),
     /// Any certificate. This protects against eavesdropping, but not against impersonation of the server.
     SkipVerify,
+}
+
+impl Trust {
+    /// Also accepts the certificates that the operating system trusts.
+    ///
+    /// # Errors
+    /// The directory of the authorities cannot be read.
+    pub fn or_system(self) -> Result<Self, Error> {
+        Ok(match self {
+            Self::File(path) => Self::FileOrSystem(path),
+            Self::Text(pem) => Self::TextOrSystem(pem),
+            Self::Directory(path) => {
+                Self::TextOrSystem(String::from_utf8_lossy(&read_all(Path::new(&path))?).into_owned())
+            }
+            Self::System | Self::FileOrSystem(_) | Self::TextOrSystem(_) | Self::SkipVerify => self,
+        })
+    }
 }
 
 /// A client certificate and its key, as PEM files.
@@ -77,16 +96,14 @@ fn verifier(uses_tls: bool, trust: &Trust, provider: &CryptoProvider) -> Result<
     let authorities = match trust {
         Trust::System if !uses_tls => Authorities::none(),
         Trust::System => return Ok(Arc::new(Verifier::new(system_authorities()?, Level::Name, provider))),
-        Trust::File(path) => parse(&read_authority(path)?, path)?,
-        Trust::FileOrSystem(path) => {
-            return Ok(Arc::new(
-                Verifier::new(parse(&read_authority(path)?, path)?, Level::Name, provider).or_system(),
-            ));
-        }
+        Trust::File(path) | Trust::FileOrSystem(path) => parse(&read_authority(path)?, path)?,
         Trust::Directory(path) => parse(&read_all(Path::new(path))?, path)?,
-        Trust::Text(pem) => parse(pem.as_bytes(), "the given authority")?,
+        Trust::Text(pem) | Trust::TextOrSystem(pem) => parse(pem.as_bytes(), "the given authority")?,
         Trust::SkipVerify => return Ok(Arc::new(Verifier::new(Authorities::none(), Level::Signature, provider))),
     };
+    if matches!(trust, Trust::FileOrSystem(_) | Trust::TextOrSystem(_)) {
+        return Ok(Arc::new(Verifier::new(authorities, Level::Name, provider).or_system()));
+    }
     Ok(authorities.into_verifier(provider))
 }
 

@@ -194,7 +194,7 @@ impl Builder {
             None => environment.identity()?,
         };
 
-        let trust = match self.trust.unwrap_or_else(|| environment.trust()) {
+        let trust = match self.trust.map_or_else(|| environment.trust(), Ok)? {
             Trust::System => stored_ca.flatten().map_or(Trust::System, Trust::Text),
             given => given,
         };

@@ -78,10 +78,13 @@ export function resolveSettings(options: ClientOptions): Settings {
   const urls = named ?? addresses(stored?.addresses ?? ["https://127.0.0.1:8200"]);
   const usesTls = urls.some((url) => url.startsWith("https:"));
   const ca = authorities(options, env) ?? stored?.ca;
-  const source = tokenSource(options.login, env, { addresses: urls, ca });
+  const hasOwnCa = options.caFile !== undefined || options.caPem !== undefined;
+  const withSystem = (!hasOwnCa && flag(env, "TRUST_SYSTEM")) || ca === undefined;
+  // An authority identifies the server only if no other is trusted.
+  const source = tokenSource(options.login, env, { addresses: urls, ca: withSystem ? undefined : ca });
   return {
     addresses: urls,
-    tls: tlsOptions(options, env, ca, usesTls),
+    tls: tlsOptions(options, env, ca, usesTls && withSystem),
     namespace: namespace ? headerValue(namespace, "the namespace") : undefined,
     timeout,
     retry: milliseconds(options.retrySeconds ?? 30, "retrySeconds"),
@@ -163,7 +166,7 @@ function tlsOptions(
   options: ClientOptions,
   env: Environment,
   ca: string | undefined,
-  usesTls: boolean,
+  withSystem: boolean,
 ): tls.ConnectionOptions {
   const certFile = options.clientCertFile ?? variable(env, "CLIENT_CERT")?.value;
   const keyFile = options.clientKeyFile ?? variable(env, "CLIENT_KEY")?.value;
@@ -175,7 +178,7 @@ function tlsOptions(
     // Node ignores authorities that it cannot parse.
     if (ca !== undefined) new X509Certificate(ca);
     // Parsing the system's authorities takes longer than Node's own start.
-    const trusted = ca ?? (usesTls ? systemAuthorities() : []);
+    const trusted = [...(ca === undefined ? [] : [ca]), ...(withSystem ? systemAuthorities() : [])];
     secureContext = tls.createSecureContext({ ca: trusted, cert, key, minVersion: "TLSv1.2" });
   } catch (error) {
     throw new ConfigurationError(

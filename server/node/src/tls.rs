@@ -24,7 +24,7 @@ use rcgen::{
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
 
-pub use self::acceptors::{Acceptors, has_created_ca};
+pub use self::acceptors::{Acceptors, has_created_ca, local_ca_end_warning};
 pub use self::coverage::{covers, provided_names, public_name_warning};
 pub use self::root::RootCertificate;
 use crate::config::{Listen, Tls};

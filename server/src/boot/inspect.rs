@@ -22,6 +22,7 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
         warnings.extend(warn_if_permission_denied(tls::inspect(listen, now_s).map_err(BootError::from))?);
     }
     warnings.extend(tls::public_name_warning(config));
+    warnings.extend(tls::local_ca_end_warning(config));
 
     // Only a warning, because the server's variables and files may differ from those of this process.
     warnings.extend(crate::self_init::plan::read(&config.initialize).err());

@@ -103,7 +103,8 @@ impl Tunnel {
 
         // A CA that the user has named must accept the server, too.
         let own_trust = &client.target().trust;
-        let is_named = matches!(own_trust, Trust::File(_) | Trust::Directory(_) | Trust::Text(_));
+        let is_named =
+            matches!(own_trust, Trust::File(_) | Trust::Directory(_) | Trust::Text(_) | Trust::TextOrSystem(_));
         let name = server_name.as_deref();
         let is_verified = is_valid(&trust, name) && (!is_named || is_valid(own_trust, name));
         is_verified.then(|| Self { login_address: login_address.to_owned(), trust, server_name })
@@ -156,7 +157,7 @@ fn is_listed(client: &Client, addresses: &[String], login_trust: &Trust, token: 
 
 fn pem(trust: &Trust) -> Option<String> {
     let text = match trust {
-        Trust::Text(text) => text.clone(),
+        Trust::Text(text) | Trust::TextOrSystem(text) => text.clone(),
         Trust::File(path) | Trust::FileOrSystem(path) => files::read_text(Path::new(path)).ok()?,
         Trust::System | Trust::Directory(_) | Trust::SkipVerify => return None,
     };

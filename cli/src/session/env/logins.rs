@@ -373,7 +373,7 @@ impl Environment {
     fn keep_ca(&self, folder: &Path, address: &str, trust: &Trust) -> io::Result<Option<PathBuf>> {
         let pem = match trust {
             Trust::System | Trust::SkipVerify => return Ok(None),
-            Trust::Text(pem) => pem.clone().into_bytes(),
+            Trust::Text(pem) | Trust::TextOrSystem(pem) => pem.clone().into_bytes(),
             Trust::File(path) | Trust::FileOrSystem(path) | Trust::Directory(path) => {
                 let path = Path::new(path);
                 if !path.is_file() {

@@ -58,6 +58,8 @@ class Trust:
     server_name: str | None
     client_cert: StrPath | None
     client_key: StrPath | None
+    # Whether the system's authorities count beside `authorities`.
+    with_system: bool = False
 
     def context(self) -> ssl.SSLContext:
         # Unlike `create_default_context`, this ignores SSLKEYLOGFILE.
@@ -67,9 +69,9 @@ class Trust:
         # Without this flag, OpenSSL accepts only a self-signed authority.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         try:
-            if self.authorities is None:
+            if self.authorities is None or self.with_system:
                 context.load_default_certs()
-            else:
+            if self.authorities is not None:
                 context.load_verify_locations(cadata=self.authorities.encode("ascii", "ignore").decode())
         except OSError, ValueError, TypeError:
             raise ConfigurationError("the certificate authority is not a certificate in PEM") from None
@@ -182,7 +184,9 @@ def trust(
 ) -> Trust:
     if ca_file and ca_pem:
         raise ConfigurationError("give either ca_cert or ca_cert_pem")
+    with_system = False
     if not ca_file and not ca_pem:
+        with_system = _flag("TRUST_SYSTEM")
         ca_file, ca_pem = _either("CACERT", "CACERT_BYTES")
     client_cert, client_key = client_cert or variable("CLIENT_CERT"), client_key or variable("CLIENT_KEY")
     if bool(client_cert) != bool(client_key):
@@ -190,7 +194,7 @@ def trust(
     authorities = _login.read_file(ca_file, "certificate authority") if ca_file else ca_pem
     if authorities is None and (folder := variable("CAPATH")):
         authorities = _authorities_in(folder)
-    return Trust(authorities, server_name or variable("TLS_SERVER_NAME"), client_cert, client_key)
+    return Trust(authorities, server_name or variable("TLS_SERVER_NAME"), client_cert, client_key, with_system)
 
 
 def _authorities_in(folder: str) -> str:
@@ -237,7 +241,9 @@ def _login_from_environment(servers: Sequence[Address], trusted: Trust) -> Login
         if (path := Path(os.path.expanduser(name))).is_file():
             token = Token(file=path)
             if name == "~/.keyward-token":
-                ca = _login.trim(trusted.authorities or "") if all(server.tls for server in servers) else ""
+                # An authority identifies the server only if no other is trusted.
+                is_pinned = all(server.tls for server in servers) and not trusted.with_system
+                ca = _login.trim(trusted.authorities or "") if is_pinned else ""
                 stored = frozenset(server.as_stored() for server in servers)
                 logins = StoredLogins(path.absolute().parent / ".keyward-logins/logins.json", stored, ca)
                 token._choose = logins.choose

@@ -84,8 +84,8 @@ impl Environment {
         Some(value.into())
     }
 
-    pub(super) fn trust(&self) -> Trust {
-        match self.first(&["CACERT", "CACERT_BYTES"]) {
+    pub(super) fn trust(&self) -> Result<Trust> {
+        let named = match self.first(&["CACERT", "CACERT_BYTES"]) {
             Some(Variable { name, value }) if name.ends_with("_BYTES") => Trust::Text(value.to_owned()),
             Some(Variable { value, .. }) => Trust::File(value.to_owned()),
             None => match self.get("CAPATH") {
@@ -94,7 +94,8 @@ impl Environment {
                 Some(Variable { value, .. }) => Trust::Directory(value.to_owned()),
                 None => Trust::System,
             },
-        }
+        };
+        if self.flag("TRUST_SYSTEM")? { named.or_system().map_err(Error::configuration) } else { Ok(named) }
     }
 
     pub(super) fn identity(&self) -> Result<Option<Identity>> {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Acceptor, RootCertificate, TlsError, coverage, names};
+use super::{Acceptor, LEAF_METADATA, RootCertificate, TlsError, coverage, names};
 use crate::config::{Config, Listen, Tls};
 use crate::files;
 
@@ -14,6 +14,17 @@ const CREATED_CA: &str = "created-ca";
 pub fn has_created_ca(data: &Path) -> bool {
     let [created, present] = [CREATED_CA, "tls/ca.pem"].map(|name| fs::read(data.join(name)).ok());
     created.is_some() && created == present
+}
+
+/// A warning if the last start of this node used the local CA, and the next one will not.
+pub fn local_ca_end_warning(config: &Config) -> Option<String> {
+    let was_used = config.data.join("tls").join(LEAF_METADATA).exists();
+    (was_used && !config.uses_local_ca()).then(|| {
+        "the server will stop using its local CA, which locks out the machines that trust only that CA. First upgrade \
+         their clients and set KEYWARD_TRUST_SYSTEM=true, or add the root of the new certificate to their \
+         KEYWARD_CACERT or KEYWARD_CACERT_BYTES. Then restart the server"
+            .to_owned()
+    })
 }
 
 /// The acceptor of each listener that has TLS. Those with the local CA share one certificate.
@@ -46,6 +57,10 @@ impl Acceptors {
         {
             let path = config.data.join(CREATED_CA);
             files::write_private(&path, &pem).map_err(|source| TlsError::File { path, source })?;
+        }
+        // This ends the warning about the change. A return to the local CA issues a new certificate.
+        if acceptors.is_ok() && !config.uses_local_ca() {
+            fs::remove_file(folder.join(LEAF_METADATA)).ok();
         }
         acceptors
     }

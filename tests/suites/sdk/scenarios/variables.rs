@@ -61,13 +61,19 @@ pub(super) fn variables(world: &mut World) {
     let plain = [("ADDR", world.proxy.urls[0].clone())];
     let tls = [("ADDR", format!("https://{}", port.address()))];
     let trusted = [tls[0].clone(), ("CACERT", world.home("trust/vault-ca.pem"))];
+    let other_ca = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap().cert.pem();
+    let system = ("SSL_CERT_FILE", world.home("trust/vault-ca.pem"));
+    let outdated = [tls[0].clone(), ("CACERT_BYTES", other_ca), system];
 
-    let table: [Row<'_>; 11] = [
+    let table: [Row<'_>; 14] = [
         ("ADDR", world.proxy.urls[1].clone(), &[], Effect::Succeeds),
         ("CACERT", world.home("trust/vault-ca.pem"), &tls, Effect::Succeeds),
         ("CACERT_BYTES", pem, &tls, Effect::Succeeds),
         ("CAPATH", world.home("trust"), &tls, Effect::Succeeds),
         ("CAPATH", world.home("trust/vault-ca.pem"), &tls, Effect::Succeeds),
+        ("TRUST_SYSTEM", "true".into(), &outdated, Effect::Succeeds),
+        ("TRUST_SYSTEM", "false".into(), &outdated, Effect::Fails),
+        ("TRUST_SYSTEM", "true".into(), &trusted, Effect::Succeeds),
         ("TLS_SERVER_NAME", "other.example".into(), &trusted, Effect::Fails),
         ("CLIENT_TIMEOUT", "soon".into(), &plain, Effect::Fails),
         ("NAMESPACE", "missing".into(), &plain, Effect::Fails),
@@ -101,7 +107,9 @@ fn check(world: &World, client: Client, prefix: &str, login: &[(&'static str, St
     let (name, given, beside, effect) = row;
     let login = login.iter().map(|(name, value)| (name.trim_start_matches("KEYWARD_"), value.clone()));
     let all = login.chain(beside.iter().cloned()).chain([("AUTO_LOGIN", "true".to_owned()), (*name, given.clone())]);
-    let owned: Vec<_> = all.map(|(name, value)| (format!("{prefix}{name}"), value)).collect();
+    // This variable stands for the authorities of the system.
+    let full = |name: &str| if name == "SSL_CERT_FILE" { name.to_owned() } else { format!("{prefix}{name}") };
+    let owned: Vec<_> = all.map(|(name, value)| (full(name), value)).collect();
     let variables: Vec<_> = owned.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
 
     world.proxy.reset();

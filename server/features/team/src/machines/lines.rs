@@ -124,6 +124,7 @@ volumes:
             ("KEYWARD_AUTO_LOGIN", Some("true")),
             ("KEYWARD_BIND_TOKEN", self.binds.then_some("true")),
             ("KEYWARD_CACERT_BYTES", self.ca.as_deref()),
+            ("KEYWARD_TRUST_SYSTEM", self.ca.is_some().then_some("true")),
         ];
 
         // JSON's strings are also YAML's.
@@ -242,6 +243,8 @@ steps:
         commands.extend(self.server_name.as_ref().map(|name| format!("export KEYWARD_TLS_SERVER_NAME='{name}'")));
         commands
             .extend(self.ca.as_ref().map(|pem| format!("export KEYWARD_CACERT_BYTES=\"$({})\"", print_command(pem))));
+        // The server may get a certificate of a public CA later.
+        commands.extend(self.ca.is_some().then(|| "export KEYWARD_TRUST_SYSTEM=true".to_owned()));
         commands.push(format!("export {login}"));
         commands.push(format!("export KEYWARD_AUTH_MOUNT={mount} KEYWARD_AUTO_LOGIN=true"));
         commands.extend(self.binds.then(|| "export KEYWARD_BIND_TOKEN=true".to_owned()));
