@@ -26,6 +26,7 @@ mod leases;
 mod listings;
 mod native;
 mod notifications;
+mod offline;
 mod pki;
 pub(crate) mod regions;
 mod reports;

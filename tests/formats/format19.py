@@ -5,9 +5,21 @@ from features import Sample
 
 def fill(s: Sample) -> None:
     team(s)
+    offline(s)
 
 
 def team(s: Sample) -> None:
     """The entity records that `machine add` made it."""
     s.post("sys/machines", {"name": "sampled"})
     s.check("sys/machines/sampled")
+
+
+def offline(s: Sample) -> None:
+    """An entry that permits offline copies, and the row of a holder. A copy would end, so it has only a start."""
+    machine = s.post("sys/machines", {"name": "offline", "address": "http://127.0.0.1:8200"})["data"]
+    s.post("sys/access/allow", {"who": "offline", "level": "read", "path": "secret/offline/", "offline": "7d"})
+    credentials = {"role_id": machine["role_id"], "secret_id": machine["secret_id"]}
+    token = s.post("auth/approle/login", credentials)["auth"]["client_token"]
+    s.post("sys/offline", {"starts": {"count": 2, "last": "2027-01-02T03:04:05Z"}}, token)
+    s.check("sys/access/entries?who=offline")
+    s.check("sys/directory/access?name=offline", without="gaps")

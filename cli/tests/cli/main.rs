@@ -23,6 +23,7 @@ mod logins;
 mod machines;
 mod manual;
 mod names;
+mod offline;
 mod printed;
 mod project;
 mod readers;

@@ -27,6 +27,7 @@ mod lease_speed;
 mod linearizable;
 mod logins;
 mod moving;
+mod offline;
 mod readers;
 mod recover;
 mod regions;

@@ -129,6 +129,11 @@ fn rotations_and_client_reports() {
     let report = json!({ "instance": "0".repeat(32), "sequence": 1, "client": "test/1", "stale_serves": 1,
         "refresh_failures": 1, "holds": [{ "uri": URI, "version": 1 }] });
     api.post("reportClientState", &report);
+    let copy = json!({ "id": "00000000-0000-4000-8000-000000000000", "uri": URI, "version": 1 });
+    api.post(
+        "reportOfflineCopies",
+        &json!({ "copies": [copy], "starts": { "count": 1, "last": "2027-01-02T03:04:05Z" } }),
+    );
     let status = api.call("getRotation", &json!({ "rotationId": "latest", "uri": URI }));
     assert!(status["usage"]["readers"][0].is_object() && status["usage"]["holders"][0].is_object(), "{status}");
     api.call("completeRotation", &step(json!({ "force": true, "reason": "test" })));
