@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use keyward_api::connection::ConnectionQuery;
 use keyward_api::routes::team::{
     ADD_MACHINE, CHANGE_MACHINE, CHANGE_MACHINE_BRANCH, GET_CONNECTION, LIST_MACHINES, REMOVE_MACHINE, RENAME_MACHINE,
-    ROTATE_MACHINE,
+    ROTATE_MACHINE, SHOW_MACHINE_LINES,
 };
-use keyward_api::team::{BranchChange, MachineRotation, MemberChange, NewMachine};
-use keyward_model::text::printable;
+use keyward_api::team::{BranchChange, LinesRequest, MachineRotation, MemberChange, NewMachine};
+use keyward_model::text::{printable, quoted};
 use keyward_sdk::Trust;
 use serde_json::Value;
 
@@ -33,7 +33,15 @@ pub(crate) enum Command {
     /// Give a machine a new secret id, and end its earlier ones after an overlap
     #[command(after_help = "Example:\n  keyward machine rotate backup -field=secret_id > new.secret-id")]
     Rotate(Rotate),
-    /// List the machines
+    /// Print again the lines with which a machine logs in; its secret id stays
+    #[command(after_help = "Example:\n  keyward machine lines backup -field=instructions > backup.sh")]
+    Lines {
+        /// The machine
+        name: String,
+        #[command(flatten)]
+        address: PublicAddress,
+    },
+    /// List the machines, with the last use of their secret ids
     List,
     /// Rename a machine, which keeps its access and credentials
     Rename(members::Rename),
@@ -112,9 +120,16 @@ pub(crate) struct Rotate {
 
 #[derive(Args)]
 struct LoginOptions {
-    /// The end of the new secret id: a last day in UTC, a time, or a duration such as 90d [default: none]
+    /// The end of the new secret id: a last day in UTC, a time, a duration such as 90d, or `never` [default: the present end]
     #[arg(long, value_name = "WHEN")]
     until: Option<String>,
+    #[command(flatten)]
+    address: PublicAddress,
+}
+
+/// The flag `-public-address`.
+#[derive(Args)]
+pub(crate) struct PublicAddress {
     /// The address at which the machine reaches Keyward [default: the server's public address]
     #[arg(long, value_name = "URL")]
     public_address: Option<String>,
@@ -128,6 +143,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Add(arguments) => add(session, arguments),
         Command::Rotate(arguments) => rotate(session, arguments),
+        Command::Lines { name, address } => {
+            let (address, ca) = address_and_ca(session, address)?;
+            let call = SHOW_MACHINE_LINES.at([name], &LinesRequest { address, ca });
+            members::send(session, &call, &["instructions", "manifest", "role_id"])
+        }
         Command::List => members::list(session, &LIST_MACHINES),
         Command::Rename(arguments) => members::rename(session, &RENAME_MACHINE, arguments),
         Command::Remove(arguments) => members::remove(session, &REMOVE_MACHINE, arguments),
@@ -144,7 +164,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 }
 
 fn add(session: &mut Session, given: &Add) -> Result<(), CliError> {
-    let (address, ca) = address_and_ca(session, &given.login)?;
+    let (address, ca) = address_and_ca(session, &given.login.address)?;
 
     let mut machine = NewMachine {
         name: given.name.clone(),
@@ -188,7 +208,10 @@ fn add(session: &mut Session, given: &Add) -> Result<(), CliError> {
 }
 
 fn rotate(session: &mut Session, given: &Rotate) -> Result<(), CliError> {
-    let (address, ca) = address_and_ca(session, &given.login)?;
+    let advice = format!("`keyward machine lines {}` prints the lines and the role id again", quoted(&given.name));
+    members::require_shown(session, "secret_id", &printable(&advice))?;
+
+    let (address, ca) = address_and_ca(session, &given.login.address)?;
     let rotation = MachineRotation {
         address: Some(address),
         ca,
@@ -199,7 +222,7 @@ fn rotate(session: &mut Session, given: &Rotate) -> Result<(), CliError> {
 }
 
 /// The machine's address of the server, and the CA that this command trusts there, which the server may not have.
-fn address_and_ca(session: &Session, given: &LoginOptions) -> Result<(String, Option<String>), CliError> {
+fn address_and_ca(session: &Session, given: &PublicAddress) -> Result<(String, Option<String>), CliError> {
     let client = session.client()?.plain();
     let used = client.base().as_str().trim_end_matches('/');
     if session.global.is_dry_run() {
