@@ -1,3 +1,5 @@
+mod evidence;
+mod pruning;
 mod random_verbs;
 mod variables;
 mod verbs;

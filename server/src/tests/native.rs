@@ -2,6 +2,7 @@
 
 mod attributes;
 mod cache;
+mod outcomes;
 mod plain;
 mod uris;
 
@@ -51,10 +52,15 @@ impl Server {
 
     /// Sends a request with custom headers.
     fn raw(&self, method: &str, target: &str, head: &str, body: &str) -> TestResponse {
+        self.raw_at(method, &format!("/v1/{target}"), head, body)
+    }
+
+    /// Like [`Server::raw`], for any path.
+    fn raw_at(&self, method: &str, path: &str, head: &str, body: &str) -> TestResponse {
         let mut stream = TcpStream::connect(self.address).unwrap();
         let length = body.len();
         let request = format!(
-            "{method} /v1/{target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n{head}\r\n{body}"
+            "{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n{head}\r\n{body}"
         );
         stream.write_all(request.as_bytes()).unwrap();
         let mut response = String::new();

@@ -54,6 +54,11 @@ impl ChangeLog {
         writes.filter(|step| step.from + 1 < step.version).map(|step| (step.version, step.from))
     }
 
+    /// The last time at which another version took the place of this one, if the log still has that step.
+    pub fn replaced_at(&self, number: u64) -> Option<Timestamp> {
+        self.steps.iter().find(|step| step.from == number).map(|step| step.at)
+    }
+
     /// Whether a later write replaced a version before this one.
     pub(crate) fn has_passed_over(&self, number: u64) -> bool {
         self.jumps().any(|(version, from)| from < number && number < version)

@@ -213,7 +213,9 @@ impl Usage {
         let current = record.current_number();
         for read in self.reads.iter_mut().filter(|read| read.version != current) {
             let successor = record.versions.iter().find(|later| later.number > read.version && read.version < current);
-            read.is_pinned = read.last_read > successor.map_or(record.updated, |later| later.created);
+            // A staged version takes over some time after it was written.
+            let replaced = record.log.replaced_at(read.version).or(successor.map(|later| later.created));
+            read.is_pinned = read.last_read > replaced.unwrap_or(record.updated);
         }
 
         let names_of = |number: u64| -> Option<BTreeSet<String>> {
