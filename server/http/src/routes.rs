@@ -162,6 +162,10 @@ fn to_v1_request(
     }
     let kind = if subrequest.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    for (name, value) in subrequest.headers {
+        let value = HeaderValue::try_from(value).map_err(|_| Refusal::internal("a router made an invalid header"))?;
+        headers.insert(name, value);
+    }
     let body = subrequest.body.map(|body| body.to_string().into_bytes().into()).unwrap_or_default();
 
     // A further subrequest has an audit record of its own, and so gets its own id.

@@ -37,6 +37,8 @@ pub struct Subrequest {
     pub body: Option<Value>,
     /// The URI of the secret, since the path does not identify its store.
     pub secret: Option<SecretUri>,
+    /// Headers that replace those of the caller's request.
+    pub headers: Vec<(&'static str, String)>,
 }
 
 /// The response to a [`Subrequest`].
@@ -92,7 +94,7 @@ impl Dispatcher {
 impl Subrequest {
     /// Creates a subrequest without a body.
     pub fn new(method: Method, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), body: None, secret: None }
+        Self { method, target: target.into(), body: None, secret: None, headers: Vec::new() }
     }
 
     /// Sets the body.

@@ -12,7 +12,7 @@
 //! | [`destroyed`] | the record of destructions, which restores repeat |
 //! | [`leaked`] | the values that incidents follow |
 //! | `approval` | which changes need a second person |
-//! | `harm` | which changes need `force` |
+//! | `comparison`, `rehearsal` | what a change does, and which harm needs `force` |
 //! | `evidence` | who uses a secret, and who could read a copy |
 //! | `external` | the same for mounts of external stores and files |
 //! | `walk`, `traversal`, `fetched`, `known_versions`, `unexamined` | all secrets of either kind of mount, for reports and comparisons |
@@ -27,6 +27,7 @@ pub(crate) mod approval;
 pub mod attribution;
 mod cache;
 mod compare;
+pub(crate) mod comparison;
 mod copy;
 pub mod credentials;
 pub mod destroyed;
@@ -39,7 +40,6 @@ mod exposed;
 mod external;
 mod fetched;
 mod folders;
-pub(crate) mod harm;
 mod kept_listings;
 mod keys;
 pub(crate) mod known_versions;
@@ -55,6 +55,7 @@ mod path;
 mod read;
 mod readable;
 mod readers;
+mod rehearsal;
 mod restore;
 mod retired;
 mod rotation;
@@ -71,16 +72,17 @@ mod write;
 
 pub use keyward_providers::in_background;
 
+pub use self::comparison::{Arrival, Intent, Judge, Stance};
 pub use self::copy::{History, is_kv1};
 pub use self::disabled::DISABLED_VERSIONS;
-pub use self::edit::{EditBase, WantedKey};
+pub use self::edit::{Decision, EditBase, WantedKey};
 pub use self::emergency::HeldValue;
 pub use self::erasure::ErasurePlan;
 pub use self::evidence::{Audience, Evidence, Period, Usage};
 pub use self::exposed::{ExposedVersion, KeyDigests};
 pub(crate) use self::external::SEND_MAX;
+pub use self::external::Sent;
 pub use self::fetched::Fetched;
-pub use self::harm::{Arrival, Harm};
 pub use self::keys::{KeyAge, ReadNames};
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};
@@ -88,6 +90,7 @@ pub use self::names::VariableNames;
 pub use self::path::{canonical, canonical_folder};
 pub use self::read::{FoundVersion, VersionValue, json_of};
 pub use self::readable::Readable;
+pub use self::rehearsal::{Changed, OpenVersion, Rehearsal, Undo, Verdict};
 pub use self::restore::{BackupMount, RestoreReport, Restorer};
 pub use self::rotation::{ExternalValues, NewKey, Rotate, StagedVersion, Written};
 pub use self::search::{SearchPage, SearchPosition, SearchQuery};

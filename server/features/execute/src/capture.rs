@@ -11,7 +11,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::request::input::invalid;
 use keyward_model::event::EventKind;
 use keyward_model::{SecretBytes, SecretUri};
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{SecretStore, Stance};
 use keyward_state::Draft;
 
 use crate::answer::is_pointer;
@@ -101,7 +101,7 @@ impl Capture {
         // The error discards the draft.
         let mut applied = Ok(());
         let trial = |draft: &mut Draft<'_>| -> Result<(), Refusal> {
-            applied = SecretStore::apply(draft, &authorization).map(drop).map_err(Refusal::from);
+            applied = SecretStore::apply(draft, &authorization, &Stance::Unjudged).map(drop).map_err(Refusal::from);
             Err(Refusal::Absent)
         };
         match context.worker.write(&self.audit, trial).await {
@@ -130,10 +130,12 @@ impl Capture {
         let stored = async {
             let authorization = self.authorize(context, purpose, value)?;
             if !authorization.mount().is_local() {
-                let sent = SecretStore::send(&authorization).await;
-                return Ok(SecretStore::record_sent(&authorization, sent).await?.version);
+                let sent = SecretStore::send(&authorization, &Stance::Unjudged).await;
+                return Ok(SecretStore::record_sent(&authorization, sent).await?.answer.version);
             }
-            let apply = |draft: &mut Draft<'_>| Ok(SecretStore::apply(draft, &authorization)?.versions.pop());
+            let apply = |draft: &mut Draft<'_>| {
+                Ok(SecretStore::apply(draft, &authorization, &Stance::Unjudged)?.versions.pop())
+            };
             Ok(context.worker.write(&self.audit, apply).await?.0)
         };
 

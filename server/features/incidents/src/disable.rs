@@ -2,6 +2,7 @@
 
 use keyward_api::bulk::BulkResponse;
 use keyward_api::bulk_operations::BulkRequest;
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::routes::secrets::DISABLE_VERSION;
 use keyward_api::secret_changes::DisableRequest;
@@ -58,7 +59,8 @@ async fn remove(run: &Run<'_>, record: &Record, key: &str, current: Option<u64>)
     let uri = uri.ok_or_else(|| failure("its secret's name is not valid in a URI"))?;
     let edit = BulkEdit { uri, expected_version: current, ..BulkEdit::of([(key.to_owned(), VariableEdit::remove())]) };
 
-    let call = RUN_BULK.with(&BulkRequest { continue_on_error: true, ..BulkRequest::of([edit]) });
+    // Containment is never refused.
+    let call = RUN_BULK.with(&BulkRequest { continue_on_error: true, force: Accepted::ALL, ..BulkRequest::of([edit]) });
     let (request, response) = run.send(&record.summary.id, &call.request).await?;
     let result = call.read(&response).and_then(BulkResponse::only).map_err(Refusal::internal)?;
     if result.is_done() {

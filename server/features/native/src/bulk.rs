@@ -1,27 +1,28 @@
 //! `/v1/bulk`: several operations in one request. All are authorized before the first one runs, and each gets its own
 //! audit record.
 //!
-//! `input` parses the batch, and `decide` turns each operation into an `Authorized`, here called its proof. With
-//! `atomic`, all operations then form one command, so their secrets must be in this server. Otherwise they run one
-//! after another, and a failure does not undo the earlier ones.
+//! `input` parses the batch, and `decide` turns each operation into an `Authorized`, here called its proof.
+//! `rehearse` judges them all. With `atomic`, they then form one command, so their secrets must be in this server.
+//! Otherwise they run one after another, and a failure does not undo the earlier ones.
 
 mod budget;
 mod copy;
 mod decide;
 mod edit;
 mod erase;
-mod harm;
 mod history;
 mod input;
+mod rehearse;
 mod rotate;
 mod run;
 
 use std::cell::{Cell, RefCell};
 
 use keyward_api::bulk::{BulkResponse, OperationResult, Status};
+use keyward_api::outcome::Outcome;
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_core::error::held::{approval_required, change_id};
-use keyward_core::error::{Detail, NoDecision, Problem, Refusal, rotation_active, rotation_id};
+use keyward_core::error::{Detail, NoDecision, Problem, Refusal, harm_message, rotation_active, rotation_id};
 use keyward_core::identity::scopes::Scope::{
     SecretsAdmin, SecretsDelete, SecretsDestroy, SecretsPromote, SecretsReadMetadata, SecretsRotate, SecretsSetOwner,
     SecretsWrite,
@@ -34,12 +35,12 @@ use keyward_core::request::input::Query;
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
-use keyward_secrets::store::Harm;
 use keyward_wire::response::ApiResponse;
 
 use self::budget::Budget;
 use self::decide::{Authorized, BatchAuthorizer, Records};
 use self::input::{Batch, Operation};
+use self::rehearse::Preview;
 use self::run::Failed;
 
 /// The bulk API, as registered with the enforcement point.
@@ -81,7 +82,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     // permit and deny them in the same way on every server.
     context.request.stands_for_vault.set(batch.operations.iter().all(Operation::is_about_variables));
 
-    let decider = BatchAuthorizer::new(context, batch.purpose.as_deref())?;
+    let decider = BatchAuthorizer::new(context, &batch)?;
     let fingerprint = RequestFingerprint::of(context.request, &session.key, &*context.keys()?);
     if let Some(purpose) = &batch.purpose {
         context.update_audit(|audit_context| audit_context.set_purpose(purpose));
@@ -90,7 +91,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let records: Vec<Records> = batch.operations.iter().map(|operation| Records::of(context, operation)).collect();
     let mut proofs = Vec::with_capacity(records.len());
     let mut refused = Vec::new();
-    let mut found = Harm::of_batch(batch.operations.len());
+    let mut repeated = Vec::with_capacity(records.len());
     for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
         let is_repeated = fingerprint.is_some_and(|fingerprint| {
             fingerprint.part(index).completed_write(context.worker).is_ok_and(|done| done.is_some())
@@ -106,18 +107,9 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             decided => decided,
         };
 
-        let proof = match proof {
-            Ok(proof) if !(batch.force || is_repeated) => match Box::pin(harm::examine(&mut found, &proof)).await {
-                Ok(()) => Ok(proof),
-                Err(Refusal::NoDecision(NoDecision::Pending)) => continue,
-                Err(refusal) if !is_operation_error(&refusal) => return Err(refusal),
-                Err(refusal) => Err(refusal),
-            },
-            proof => proof,
-        };
-
         refused.extend(proof.as_ref().err().map(|refusal| refusal.for_item(index)));
         proofs.push(proof);
+        repeated.push(is_repeated);
         tokio::task::yield_now().await;
     }
 
@@ -131,14 +123,18 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     // Rejected operations are reported individually.
     context.update_audit(|audit_context| audit_context.denial = None);
-    found.refuse()?;
     let budget = Budget::new(context.worker);
-    if batch.atomic {
+    let to_run = proofs.iter().zip(repeated).map(|(proof, is_repeated)| proof.as_ref().ok().filter(|_| !is_repeated));
+    let to_run: Vec<_> = to_run.collect();
+    let previews = Box::pin(rehearse::judge(context, &batch, &to_run, &budget)).await?;
+
+    if batch.atomic && !batch.is_dry_run {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
-        return run_atomically(context, &batch.operations, &proofs, &budget).await;
+        return Box::pin(run_atomically(context, &batch.operations, &proofs, previews, &budget)).await;
     }
 
-    let results = run_sequentially(context, &batch, proofs, &records, fingerprint, &budget).await?;
+    let steps = proofs.into_iter().zip(previews).collect();
+    let results = Box::pin(run_sequentially(context, &batch, steps, &records, fingerprint, &budget)).await?;
     respond(&RUN_BULK, &BulkResponse { results })
 }
 
@@ -146,20 +142,24 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 async fn run_sequentially(
     context: &Context<'_>,
     batch: &Batch,
-    proofs: Vec<Result<Authorized<'_>, Refusal>>,
+    steps: Vec<(Result<Authorized<'_>, Refusal>, Preview)>,
     records: &[Records],
     fingerprint: Option<RequestFingerprint>,
     budget: &Budget,
 ) -> Result<Vec<OperationResult>, Refusal> {
-    let mut results = Vec::with_capacity(proofs.len());
+    let mut results = Vec::with_capacity(steps.len());
     let mut stopped = false;
-    for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
+    for (index, ((operation, (proof, preview)), records)) in batch.operations.iter().zip(steps).zip(records).enumerate()
+    {
         let result = match proof {
             Err(refusal) => failure(Status::Refused, &refusal.into()),
             Ok(_) if stopped => OperationResult { status: Status::Skipped, ..OperationResult::default() },
             Ok(proof) => {
                 let fingerprint = fingerprint.map(|fingerprint| fingerprint.part(index));
-                let done = Box::pin(run::run_one(&proof, fingerprint.as_ref(), budget)).await;
+                let done = match preview {
+                    Some(result) => Box::pin(rehearse::record(context, &proof, result)).await.map_err(Failed::from),
+                    None => Box::pin(run::run_one(&proof, fingerprint.as_ref(), budget)).await,
+                };
                 if records.has_written() {
                     context.update_audit(|audit_context| audit_context.progress.has_effect = true);
                 }
@@ -169,11 +169,12 @@ async fn run_sequentially(
                     Err(Failed { refusal: Refusal::Repeated(done), .. }) => {
                         OperationResult { version: done.version.into(), repeated: true, ..OperationResult::done() }
                     }
-                    // Nothing has been written yet, so another node can handle the whole batch.
-                    Err(Failed { refusal: Refusal::NotLeader, .. })
+                    // Nothing has been written yet, so another node can handle the whole batch, and harm that a
+                    // concurrent write has brought refuses all of it.
+                    Err(Failed { refusal: refusal @ (Refusal::NotLeader | Refusal::Harm(..)), .. })
                         if !context.audit().borrow().progress.has_effect =>
                     {
-                        return Err(Refusal::NotLeader);
+                        return Err(refusal);
                     }
                     Err(failed) => {
                         stopped = !batch.continue_on_error || !is_operation_error(&failed.refusal);
@@ -193,6 +194,7 @@ async fn run_atomically(
     context: &Context<'_>,
     operations: &[Operation],
     proofs: &[Authorized<'_>],
+    previews: Vec<Preview>,
     budget: &Budget,
 ) -> Result<ApiResponse, Refusal> {
     let at = Cell::new(0);
@@ -202,7 +204,7 @@ async fn run_atomically(
         Authorized::Diff(diff) => diff.secrets.iter().map(|secret| secret.audit().borrow().clone()).collect(),
         Authorized::Erase(erase) => vec![erase.destroy.audit().borrow().clone()],
         Authorized::Edit(edit) => edit.audit_contexts(),
-        Authorized::Change(change) => vec![change.audit().borrow().clone()],
+        Authorized::Change(change, _) => vec![change.audit().borrow().clone()],
         Authorized::Rotate(start) => vec![start.scope().audit.borrow().clone()],
         Authorized::Copy(proof) => {
             let write = proof.write.audit().borrow().clone();
@@ -213,9 +215,17 @@ async fn run_atomically(
     // A draft cannot wait, so all asynchronous work is done before it.
     let mut starts = Vec::with_capacity(proofs.len());
     let mut plans = Vec::with_capacity(proofs.len());
-    for proof in proofs {
+    let mut dry_runs = Vec::with_capacity(proofs.len());
+    for (proof, preview) in proofs.iter().zip(previews) {
         starts.push(if let Authorized::Rotate(start) = proof { Some(start.prepare().await) } else { None });
-        plans.push(if let Authorized::Edit(edit) = proof { Some(Box::pin(edit.plan(budget)).await) } else { None });
+        plans.push(match proof {
+            Authorized::Edit(edit) if preview.is_none() => Some(Box::pin(edit.plan(budget)).await),
+            _ => None,
+        });
+        dry_runs.push(match preview {
+            Some(result) => Some(Box::pin(rehearse::record(context, proof, result)).await),
+            None => None,
+        });
     }
 
     let rotations = RefCell::new(Vec::new());
@@ -227,6 +237,10 @@ async fn run_atomically(
             rotations.borrow_mut().clear();
             for (index, ((operation, proof), start)) in operations.iter().zip(proofs).zip(&starts).enumerate() {
                 at.set(index);
+                if let Some(result) = &dry_runs[index] {
+                    results.push(labeled(index, operation, result.clone()?));
+                    continue;
+                }
                 let result = match (start, &plans[index]) {
                     (Some(start), _) => {
                         let rotation = start.as_ref().map_err(Refusal::clone)?.decide_within(draft, context.audit())?;
@@ -249,7 +263,7 @@ async fn run_atomically(
     );
 
     let written = written.await.map_err(|refusal| {
-        if is_operation_error(&refusal) {
+        if is_operation_error(&refusal) && refusal.findings().is_empty() {
             Refusal::Items(refusal.problem(), vec![refusal.for_item(at.get())])
         } else {
             refusal
@@ -264,7 +278,8 @@ async fn run_atomically(
     // If nothing changed, no command carried the audit records, so they are written here.
     let (outcome, code) = run::audit_outcome(&written);
     if !context.audit().borrow().progress.has_effect {
-        let all = proofs.iter().flat_map(audit_contexts);
+        let run = proofs.iter().zip(&dry_runs).filter(|(_, dry_run)| dry_run.is_none());
+        let all = run.flat_map(|(proof, _)| audit_contexts(proof));
         let recorded: Vec<_> = all.map(|audit_context| context.worker.record(&audit_context, outcome, code)).collect();
         for record in recorded {
             record.await?;
@@ -309,6 +324,10 @@ fn failure(status: Status, failed: &Failed) -> OperationResult {
             Some(approval_required(*id))
         }
         Refusal::Described(_, text) => Some(text.to_string()),
+        Refusal::Harm(_, findings) => {
+            result.keys = Some(Outcome { findings: findings.clone(), ..Outcome::default() });
+            Some(harm_message(findings))
+        }
         Refusal::Store(fault) => Some(fault.to_string()),
         Refusal::Unavailable(text) => Some(text.to_string()),
         Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),

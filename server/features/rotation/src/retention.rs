@@ -8,7 +8,7 @@ use keyward_core::error::Refusal;
 use keyward_core::request::input::invalid;
 use keyward_kv::Status;
 use keyward_model::event::EventKind;
-use keyward_secrets::store::{KV2, SecretStore};
+use keyward_secrets::store::{KV2, SecretStore, Stance};
 use keyward_state::Draft;
 use keyward_usage::SecretKey;
 
@@ -92,7 +92,7 @@ pub(crate) fn destroy(draft: &mut Draft<'_>, scope: &Scope<'_>, id: RotationId) 
     }
 
     if !numbers.is_empty() {
-        SecretStore::apply(draft, &authorization.reauthorize(Change::Destroy(numbers))?)?;
+        SecretStore::apply(draft, &authorization.reauthorize(Change::Destroy(numbers))?, &Stance::Unjudged)?;
     }
     rotation.plan.destroy_after_s = None;
     rows::put(draft, &rotation)

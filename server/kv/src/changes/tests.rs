@@ -94,7 +94,7 @@ impl Secret {
     }
 
     fn previous(&self, name: &str) -> Previous {
-        self.record.previous_version(name, NOW, Undos::Logged, &mut self.open())
+        self.record.previous_versions(&[name], NOW, Undos::Logged, &mut self.open())[0]
     }
 }
 

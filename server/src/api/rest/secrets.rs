@@ -7,7 +7,10 @@ mod rotate;
 
 use http::Method;
 use keyward_api::by_uri::{DeleteQuery, ValueByUri, ValueQuery, Versions, WatchQuery, Write, Written};
+use keyward_api::error::GUARD_HEADER;
 use keyward_api::events::EventQuery;
+use keyward_api::kv::{STATED_VERSION_HEADER, UNCHANGED_WARNING};
+use keyward_api::outcome::{Accepted, FORCE_HEADER};
 use keyward_api::reads::ReadRequest;
 use keyward_api::route::Opaque;
 use keyward_api::routes::by_uri;
@@ -88,9 +91,11 @@ async fn write(caller: Caller, write: Write) -> Outcome<Written> {
     }
 
     let response = if development::is_yaml_key(&caller, &uri) {
-        development::patch_or_create(&caller, &uri, body).await?.json()?
+        development::patch_or_create(&caller, &uri, body, &write.force).await?.json()?
     } else {
-        caller.send(Subrequest::secret(method, "data", &uri).with_body(body)).await?.json()?
+        let mut request = judged(method, "data", &uri, &write.force).with_body(body);
+        request.headers.push((STATED_VERSION_HEADER, "true".to_owned()));
+        caller.send(request).await?.json()?
     };
     let version = &response["data"]["version"];
     let created = &response["data"]["created_time"];
@@ -99,6 +104,7 @@ async fn write(caller: Caller, write: Write) -> Outcome<Written> {
         uri: uri.to_string(),
         version: version.as_u64().unwrap_or_default(),
         created: created.as_str().unwrap_or_default().to_owned(),
+        unchanged: response["warnings"].as_array().is_some_and(|all| all.iter().any(|it| *it == UNCHANGED_WARNING)),
     }))
 }
 
@@ -107,10 +113,13 @@ async fn delete(caller: Caller, delete: DeleteQuery) -> Outcome<()> {
     if let Some(key) = uri.stored_key()
         && development::is_yaml_key(&caller, &uri)
     {
-        return development::remove_key(&caller, &uri, key).await.map(Reply::unchanged);
+        return development::remove_key(&caller, &uri, key, &delete.force).await.map(Reply::unchanged);
     }
     let family = if delete.destroy { "metadata" } else { "data" };
-    caller.send(Subrequest::secret(Method::DELETE, family, &whole_secret_uri(&delete.uri)?)).await.map(Reply::unchanged)
+    caller
+        .send(judged(Method::DELETE, family, &whole_secret_uri(&delete.uri)?, &delete.force))
+        .await
+        .map(Reply::unchanged)
 }
 
 async fn change_versions(caller: Caller, family: &str, versions: Versions) -> Outcome<()> {
@@ -118,11 +127,17 @@ async fn change_versions(caller: Caller, family: &str, versions: Versions) -> Ou
         return Err(invalid("`versions` must have 1 to 100 numbers").into());
     }
     let body = json!({ "versions": versions.versions });
-    let request = Subrequest::secret(Method::POST, family, &whole_secret_uri(&versions.uri)?).with_body(body);
+    let request = judged(Method::POST, family, &whole_secret_uri(&versions.uri)?, &versions.force).with_body(body);
     caller.send(request).await.map(Reply::unchanged)
 }
 
 const VERSIONS_MAX: usize = 100;
+
+/// A change on one of Vault's paths that is judged like those of Keyward's own routes.
+fn judged(method: Method, family: &str, uri: &SecretUri, force: &Accepted) -> Subrequest {
+    let headers = vec![(GUARD_HEADER, "true".to_owned()), (FORCE_HEADER, force.to_string())];
+    Subrequest { headers, ..Subrequest::secret(method, family, uri) }
+}
 
 fn events(WatchQuery { prefix, types }: WatchQuery) -> Outcome<Opaque> {
     let mut call = WATCH_EVENTS.with(&EventQuery { prefix, types });

@@ -23,7 +23,7 @@ use keyward_kv::{MetadataChange, Verb, to_stored};
 use keyward_model::{ManualClock, Table};
 use keyward_secrets::engines::external;
 use keyward_secrets::migration::*;
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{SecretStore, Stance};
 use keyward_state::Draft;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
@@ -99,8 +99,9 @@ impl Provider for FakeStore {
         };
         Box::pin(async move {
             let authorization = self.authorize(worker, path, change);
-            let (mut applied, _) =
-                worker.write(&self.1, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?;
+            let (mut applied, _) = worker
+                .write(&self.1, |draft| Ok(SecretStore::apply(draft, &authorization, &Stance::Unjudged)?))
+                .await?;
             Ok(ChangeResult { version: applied.versions.pop(), ..ChangeResult::default() })
         })
     }
@@ -206,6 +207,7 @@ async fn fill(worker: &Rc<Worker>) {
             SecretStore::apply(
                 draft,
                 &source.authorize(worker, &format!("many/{number}"), Change::write(value, None)),
+                &Stance::Unjudged,
             )?;
         }
         Ok(())

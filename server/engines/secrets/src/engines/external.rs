@@ -21,7 +21,8 @@ use keyward_providers::kv::ChangeResult;
 use keyward_wire::response::ApiResponse;
 
 pub use self::remote::{CredentialEnd, credential_end, is_circuit_open, renew_sessions, store_addresses};
-use crate::store::{SecretStore, harm};
+use super::kv2::warn_if_unchanged;
+use crate::store::{SecretStore, Sent, Stance};
 
 /// KV version 2 in OpenBao.
 pub static OPENBAO: Engine = Engine {
@@ -65,9 +66,14 @@ pub(super) async fn send(
     context: &Context<'_>,
     authorization: &Authorization<'_, Change>,
 ) -> Result<ApiResponse, Refusal> {
-    harm::guard(context, authorization).await?;
-    let changed = SecretStore::send(authorization).await?;
-    Ok(context.record_external_write(change_response(changed)).await)
+    let stance = Stance::of_request(context, authorization).await?;
+    Ok(respond(context, SecretStore::send(authorization, &stance).await?).await)
+}
+
+/// Records a change that the store has made, and responds to it.
+async fn respond(context: &Context<'_>, sent: Sent) -> ApiResponse {
+    let response = warn_if_unchanged(change_response(sent.answer), sent.is_unchanged);
+    if sent.is_unchanged { response } else { context.record_external_write(response).await }
 }
 
 /// Builds the response to a change, including the store's warnings.

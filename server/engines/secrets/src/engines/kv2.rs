@@ -5,9 +5,10 @@
 mod aliases;
 mod import;
 mod keys;
+mod lifetime;
 pub(super) mod list;
 
-use keyward_api::kv::KEY_HEADER;
+use keyward_api::kv::{KEY_HEADER, UNCHANGED_WARNING};
 use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
 use keyward_approvals::changes;
 use keyward_core::audit::record::LOCAL_PROVIDER;
@@ -33,7 +34,7 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use crate::engines::external;
 use crate::engines::kv1::EXISTS;
 use crate::store;
-use crate::store::{ChangeError, ChangeOutcome, FoundVersion, SecretStore, VersionValue, approval, canonical, harm};
+use crate::store::{ChangeError, ChangeOutcome, FoundVersion, SecretStore, Stance, VersionValue, approval, canonical};
 
 /// The engine's name in mount rows.
 pub const KIND: &str = store::KV2;
@@ -418,22 +419,22 @@ async fn change(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
 
 /// Writes and patches.
 async fn write_data(context: &Context<'_>, authorization: &Authorization<'_, Change>) -> Result<ApiResponse, Refusal> {
-    harm::guard(context, authorization).await?;
+    let stance = Stance::of_request(context, authorization).await?;
 
     let render = |applied| match applied {
-        Ok(Some(version)) => Ok(ApiResponse::json(version)),
+        Ok(Some((version, is_unchanged))) => Ok(warn_if_unchanged(ApiResponse::json(version), is_unchanged)),
         Ok(None) => Err(Refusal::AbsentSilent),
         Err(metadata) => Ok(ApiResponse::raw(404, str::into_boxed_bytes(metadata).into_vec())),
     };
 
-    let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, authorization) {
+    let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, authorization, &stance) {
         // The record is freed now, while it is in the processor's cache, and not after the commit.
-        Ok(ChangeOutcome { record, versions }) => Ok(Ok(record.map(|record| {
+        Ok(ChangeOutcome { record, versions, is_unchanged, .. }) => Ok(Ok(record.map(|record| {
             let mut out = Vec::with_capacity(160);
-            if let Some(version) = versions.last().and_then(|number| record.version(*number)) {
+            if let Some(version) = record.version(versions.last().copied().unwrap_or(record.current_number())) {
                 render::version(&mut out, version, &record);
             }
-            out
+            (out, is_unchanged)
         }))),
         Err(ChangeError::CurrentRemoved(metadata)) => Ok(Err(metadata)),
         Err(error) => Err(silent_if_missing(error)),
@@ -441,12 +442,21 @@ async fn write_data(context: &Context<'_>, authorization: &Authorization<'_, Cha
     context.write_with_response(write, render).await
 }
 
+/// Says that a judged write has added no version.
+pub(super) fn warn_if_unchanged(mut response: ApiResponse, is_unchanged: bool) -> ApiResponse {
+    if is_unchanged {
+        response.warn(UNCHANGED_WARNING.to_owned());
+    }
+    response
+}
+
 /// A patch of a secret that does not exist gets 404 with an empty body.
 fn silent_if_missing(error: ChangeError) -> Refusal {
     if matches!(error, ChangeError::Missing) { Refusal::AbsentSilent } else { error.into() }
 }
 
-/// Applies a change in either kind of mount, and responds with 204, or with a warning if an undelete has left a version disabled.
+/// Applies a change in either kind of mount, and responds with 204, or with a warning if a write has changed nothing
+/// or an undelete has left a version disabled.
 pub(super) async fn apply(
     context: &Context<'_>,
     authorization: &Authorization<'_, Change>,
@@ -454,11 +464,13 @@ pub(super) async fn apply(
     if !authorization.mount().is_local() {
         return Box::pin(external::send(context, authorization)).await;
     }
-    harm::guard(context, authorization).await?;
+    let stance = Stance::of_request(context, authorization).await?;
 
     let write = |draft: &mut Draft<'_>| {
-        let record = SecretStore::apply(draft, authorization)?.record;
-        let Change::Undelete(numbers) = authorization.operation() else { return Ok(None) };
+        let ChangeOutcome { record, is_unchanged, .. } = SecretStore::apply(draft, authorization, &stance)?;
+        let Change::Undelete(numbers) = authorization.operation() else {
+            return Ok(is_unchanged.then(|| UNCHANGED_WARNING.to_owned()));
+        };
         let disabled = record.and_then(|record| record.first_disabled(numbers, draft.now()));
         Ok(disabled.map(|number| LifecycleError::Disabled(number).to_string()))
     };
@@ -481,7 +493,7 @@ async fn change_metadata(
     authorization: &Authorization<'_, Change>,
     change: &MetadataChange,
 ) -> Result<ApiResponse, Refusal> {
-    harm::guard(context, authorization).await?;
+    let stance = Stance::of_request(context, authorization).await?;
 
     let warned = || {
         let warnings = change.warnings(&authorization.mount().kv.unwrap_or_default());
@@ -491,7 +503,7 @@ async fn change_metadata(
         return Ok(warned());
     }
 
-    let write = |draft: &mut Draft<'_>| SecretStore::apply(draft, authorization).map_err(silent_if_missing);
+    let write = |draft: &mut Draft<'_>| SecretStore::apply(draft, authorization, &stance).map_err(silent_if_missing);
     context.write_with_response(write, |_| Ok(warned())).await
 }
 
@@ -505,7 +517,7 @@ async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let change = ConfigChange::from_params(context.params)?;
     let id = context.mount()?.id;
     let limits_edited = approval::limits_edited(context.worker, context.mount()?, change.max_versions).await?;
-    Box::pin(harm::guard_lifetime(context, change.delete_version_after)).await?;
+    Box::pin(lifetime::check(context, change.delete_version_after)).await?;
 
     let decide = |draft: &mut Draft<'_>| {
         let Some(opened) = draft.get(Table::Mounts, &mounts::key_of(id))? else { return Err(Refusal::Absent) };

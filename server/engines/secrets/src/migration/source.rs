@@ -18,7 +18,7 @@ use keyward_model::event::EventKind;
 use keyward_providers::Fault;
 use keyward_providers::kv::Metadata;
 
-use crate::store::SecretStore;
+use crate::store::{SecretStore, Stance};
 
 /// The external store that a mount uses, or used before the switch.
 pub(super) struct Source<'a> {
@@ -128,7 +128,7 @@ impl<'a> Source<'a> {
 
         let audit_context = RefCell::new(audit_context);
         let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &audit_context)?;
-        authorization.record(SecretStore::send(&authorization).await).await.map(drop)
+        authorization.record(SecretStore::send(&authorization, &Stance::Unjudged).await).await.map(drop)
     }
 }
 

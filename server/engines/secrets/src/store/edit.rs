@@ -1,28 +1,28 @@
 //! Decides an edit of single variables against the present value, which never leaves the store.
 //!
 //! A variable is one key of a secret. `edit_base` opens the present value, and `EditBase::decide` turns the wanted
-//! changes into one authorized write. The caller may be allowed to write but not to read. So the result calls a
-//! variable unchanged only if the caller may read it, and added or absent only if the caller may see the names.
+//! changes into one authorized write. The caller may be allowed to write but not to read. So a variable is left out as
+//! unchanged only if the caller may read it, and as absent only if the caller may see the names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::variables::{EditedKeys, Existing};
+use keyward_api::outcome::Outcome;
+use keyward_api::variables::Existing;
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, KeySource, Read, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::input::signed;
 use keyward_kv::keys::members;
-use keyward_kv::{Attributes, Selector, from_members, is_same};
+use keyward_kv::{Attributes, from_members, is_same};
 use keyward_model::SecretBytes;
 use keyward_model::text::printable;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
-use keyward_providers::kv::RequestedVersion;
 use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
+use super::comparison::State;
 use super::variables::Edit;
-use super::write::live;
-use super::{SecretStore, canonical, external, is_kv1, json_of, keys, rows};
+use super::{Rehearsal, SecretStore, is_kv1, json_of, keys, rows};
 
 /// The most names in the message about variables that exist.
 const NAMED_MAX: usize = 20;
@@ -33,11 +33,23 @@ pub struct EditBase {
     /// The number of the current version; 0 if there is none, and in KV version 1.
     pub version: u64,
     /// `None` if the secret has no version yet, or is written anew after it was deleted or disabled.
-    pub(super) value: Option<SecretBytes>,
+    value: Option<SecretBytes>,
     /// False if its attributes let nobody read it.
-    pub(super) is_readable: bool,
+    is_readable: bool,
     /// Whether given values are compared with the present ones.
     is_compared: bool,
+    /// Whether a value is written even if the variable has it already.
+    writes_equal: bool,
+}
+
+/// The write that makes an edit.
+pub struct Decision<'a> {
+    /// `None` if there is nothing to write.
+    pub write: Option<Authorization<'a, Change>>,
+    /// The variables that it sets or removes.
+    pub written: BTreeSet<String>,
+    /// Those that it leaves out, as `unchanged`, `kept` and `absent`.
+    pub left_out: Outcome,
 }
 
 /// The change of one variable that a caller asks for.
@@ -49,14 +61,15 @@ pub struct WantedKey {
     pub existing: Existing,
 }
 
-impl SecretStore {
-    /// The secret that `write` edits, as it is now. No read is counted.
+impl Rehearsal {
+    /// The secret that `write` edits. No read is counted.
     ///
     /// # Errors
     /// The store fails. The current version has no value, so the edit would bring the secret back without its other
     /// variables: it is deleted and the edit does not ask for that with `recreates`, or it is disabled and has a
     /// variable that is not among those that the edit `replaces`. In KV version 1, the caller may not read the secret.
     pub async fn edit_base(
+        &mut self,
         write: &Authorization<'_, Change>,
         recreates: bool,
         replaces: &dyn Fn(&str) -> bool,
@@ -66,15 +79,25 @@ impl SecretStore {
             write.reauthorize(Read::new(VersionSelector::Current, Reason::Copy))?;
         }
 
-        current(write).await.or_else(|refusal| {
-            if write.mount().is_local() && refusal.problem() == Problem::SECRET_VERSION_DISABLED {
-                return disabled_base(write, replaces);
+        let state = self.state(write).await?;
+        let absent = EditBase { version: state.number(), ..EditBase::ABSENT };
+        match state.current() {
+            Ok(value) => Ok(EditBase {
+                value: Some(SecretBytes::new(value.to_vec())),
+                is_readable: rows::is_disclosed(&state.record.attributes),
+                ..absent
+            }),
+            Err(refusal) if refusal.problem() == Problem::SECRET_NOT_FOUND => Ok(EditBase::ABSENT),
+            Err(refusal) if write.mount().is_local() && refusal.problem() == Problem::SECRET_VERSION_DISABLED => {
+                check_disabled(write, &state, replaces).map(|()| absent)
             }
-            let version = removed_version(&refusal).filter(|_| recreates).ok_or(refusal)?;
-            Ok(EditBase { version, ..EditBase::ABSENT })
-        })
+            Err(refusal) if recreates && removed_version(&refusal).is_some() => Ok(absent),
+            Err(refusal) => Err(refusal),
+        }
     }
+}
 
+impl SecretStore {
     /// Checks that a variable may be copied from the secret of `read` to that of `write`.
     ///
     /// # Errors
@@ -98,27 +121,39 @@ impl SecretStore {
 }
 
 impl EditBase {
-    const ABSENT: Self = Self { version: 0, value: None, is_readable: true, is_compared: false };
+    const ABSENT: Self = Self { version: 0, value: None, is_readable: true, is_compared: false, writes_equal: false };
 
     /// The size of the present value.
     pub fn size(&self) -> usize {
         self.bytes().len()
     }
 
-    /// Has given values compared with the present ones, by the caller's right to `read` this secret, and audits that.
-    ///
-    /// # Errors
-    /// The audit record cannot be written.
-    pub async fn compare_given(&mut self, read: &Authorization<'_, Read>) -> Result<(), Refusal> {
-        if self.value.is_some() && self.is_readable {
-            read.record(Ok(())).await?;
-            self.is_compared = true;
-        }
-        Ok(())
+    /// Has given values compared with the present ones, by the caller's right to read this secret. Returns whether there
+    /// are any, in which case that read must be audited.
+    pub fn compare_given(&mut self, _: &Authorization<'_, Read>) -> bool {
+        self.is_compared = self.value.is_some() && self.is_readable;
+        self.is_compared
     }
 
-    /// Authorizes the write that makes these changes; `None` if there is nothing to write. It fails with
-    /// [`Fault::CasMismatch`] if the secret changes first, unless that cannot matter.
+    /// Has every wanted value written, also one that its variable has already.
+    pub fn write_equal(&mut self) {
+        self.writes_equal = true;
+    }
+
+    /// The names of its variables.
+    ///
+    /// # Errors
+    /// The caller may not know them.
+    pub fn names(&self, write: &Authorization<'_, Change>) -> Result<Vec<String>, Refusal> {
+        if !self.shows_names(write)? {
+            let why = "removing all other variables needs the right to list the names";
+            return Err(Refusal::explained(Problem::ACCESS_DENIED, why));
+        }
+        Ok(keys::names(self.bytes()))
+    }
+
+    /// Authorizes the write that makes these changes. It fails with [`Fault::CasMismatch`] if the secret changes first,
+    /// unless that cannot matter.
     ///
     /// # Errors
     /// The version is not the `expected` one, a variable must not be replaced, or the write is denied.
@@ -127,14 +162,15 @@ impl EditBase {
         write: &Authorization<'a, Change>,
         wanted: &BTreeMap<String, WantedKey>,
         expected: Option<u64>,
-    ) -> Result<(Option<Authorization<'a, Change>>, EditedKeys), Refusal> {
+    ) -> Result<Decision<'a>, Refusal> {
         if expected.is_some_and(|expected| expected != self.version) {
             return Err(Fault::CasMismatch.into());
         }
 
-        let (keys, effects) = self.compare(write, wanted)?;
+        let (keys, left_out) = self.select(write, wanted)?;
+        let written = keys.keys().cloned().collect();
         if keys.is_empty() {
-            return Ok((None, effects));
+            return Ok(Decision { write: None, written, left_out });
         }
 
         let change = if is_kv1(write.mount()) {
@@ -159,7 +195,7 @@ impl EditBase {
                 || SecretStore::has_parameter_rules(write)?;
             Change::SetKeys { keys, cas: needs_cas.then(|| signed(self.version)) }
         };
-        Ok((Some(write.reauthorize(change)?), effects))
+        Ok(Decision { write: Some(write.reauthorize(change)?), written, left_out })
     }
 
     /// Stands in for check-and-set in KV version 1 of this server, whose entries have no number.
@@ -175,21 +211,22 @@ impl EditBase {
         if present == self.bytes() { Ok(()) } else { Err(Fault::CasMismatch.into()) }
     }
 
-    /// The edits that change something, as far as the caller may know.
-    fn compare(
+    /// The edits that change something, as far as the caller may know, and the names of the others.
+    fn select(
         &self,
         write: &Authorization<'_, Change>,
         wanted: &BTreeMap<String, WantedKey>,
-    ) -> Result<(BTreeMap<String, KeyEdit>, EditedKeys), Refusal> {
+    ) -> Result<(BTreeMap<String, KeyEdit>, Outcome), Refusal> {
         let present = members(self.bytes());
         let shows_names = self.shows_names(write)?;
         let mut keys = BTreeMap::new();
-        let mut effects = EditedKeys::default();
+        let mut left_out = Outcome::default();
         let mut refused = Vec::new();
 
         for (name, WantedKey { edit, existing }) in wanted {
             let name = name.as_str();
-            let overwrites = *existing == Existing::Replace;
+            // The write itself finds the values that need a confirmation.
+            let overwrites = matches!(existing, Existing::Replace | Existing::Confirm);
 
             // Any outcome that depends on the present value would confirm a guess of it.
             let needs_value = is_taken(edit) || !(overwrites || shows_names);
@@ -200,33 +237,29 @@ impl EditBase {
             }
 
             let old = present.get(name);
+            let is_compared = (self.is_compared || is_taken(edit)) && may_compare && !self.writes_equal;
             let has_value = |new: &SecretBytes| old.is_some_and(|old| is_same(old.text().as_bytes(), new.expose()));
-            let (names, is_written) = match &edit.value {
-                Some(new) if (self.is_compared || is_taken(edit)) && may_compare && has_value(new) => {
-                    (&mut effects.unchanged, false)
+            let names = match &edit.value {
+                Some(new) if is_compared && has_value(new) => &mut left_out.unchanged,
+                _ if old.is_some() && *existing == Existing::Keep => &mut left_out.kept,
+                _ if old.is_some() && !overwrites => &mut refused,
+                None if old.is_none() && shows_names => &mut left_out.absent,
+                value => {
+                    let value = value.as_ref().map(|value| SecretBytes::new(value.expose().clone()));
+                    keys.insert(name.to_owned(), KeyEdit { value, source: edit.source });
+                    continue;
                 }
-                _ if old.is_some() && *existing == Existing::Keep => (&mut effects.kept, false),
-                _ if old.is_some() && !overwrites => (&mut refused, false),
-                None if old.is_none() && shows_names => (&mut effects.absent, false),
-                None => (&mut effects.removed, true),
-                Some(_) if !shows_names => (&mut effects.set, true),
-                Some(_) if old.is_some() => (&mut effects.changed, true),
-                Some(_) => (&mut effects.added, true),
             };
             names.push(name.to_owned());
-            if is_written {
-                let value = edit.value.as_ref().map(|value| SecretBytes::new(value.expose().clone()));
-                keys.insert(name.to_owned(), KeyEdit { value, source: edit.source });
-            }
         }
 
         if !refused.is_empty() {
             return Err(exists_already(&refused));
         }
-        Ok((keys, effects))
+        Ok((keys, left_out))
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
+    fn bytes(&self) -> &[u8] {
         self.value.as_ref().map_or(b"{}".as_slice(), |value| value.expose().as_slice())
     }
 
@@ -271,21 +304,6 @@ pub(super) fn with_edits(object: &[u8], keys: &BTreeMap<String, KeyEdit>) -> Res
     Ok(from_members(&all))
 }
 
-/// The current value of a secret in any mount. It must not leave the store.
-pub(super) async fn current<O>(secret: &Authorization<'_, O>) -> Result<EditBase, Refusal> {
-    if secret.mount().is_local() {
-        return local_base(secret);
-    }
-    match external::read_internally(secret, RequestedVersion::Current).await {
-        Ok(found) => {
-            let version = found.version.map_or(0, |version| version.number);
-            Ok(EditBase { version, value: Some(found.data), ..EditBase::ABSENT })
-        }
-        Err(refusal) if refusal.problem() == Problem::SECRET_NOT_FOUND => Ok(EditBase::ABSENT),
-        Err(refusal) => Err(refusal),
-    }
-}
-
 /// The number of the version that a refusal calls deleted or destroyed.
 pub(super) fn removed_version(refusal: &Refusal) -> Option<u64> {
     let Refusal::Store(fault) = refusal else { return None };
@@ -293,36 +311,19 @@ pub(super) fn removed_version(refusal: &Refusal) -> Option<u64> {
     Raw::trusted(metadata).get("version")?.text().parse().ok()
 }
 
-fn local_base<O>(secret: &Authorization<'_, O>) -> Result<EditBase, Refusal> {
-    let worker = secret.worker();
-    secret.mount().ensure_readable()?;
-    if is_kv1(secret.mount()) {
-        canonical(secret.path())?;
-        return Ok(EditBase { value: rows::entry(worker, rows::tree(secret)?, secret.path())?, ..EditBase::ABSENT });
-    }
-
-    let found = rows::find(worker, secret.mount().id, secret.path())?;
-    let Some(found) = found.filter(|found| found.record.current_number() > 0) else { return Ok(EditBase::ABSENT) };
-    let current = live(&found.record, Selector::Current, worker.app.barrier.effective_now())?;
-    Ok(EditBase {
-        version: current.number,
-        value: Some(found.open(current)?),
-        is_readable: rows::is_disclosed(&found.record.attributes),
-        is_compared: false,
-    })
-}
-
 /// Lets an edit start from nothing if it `replaces` each variable of the disabled version, so that none is lost.
-fn disabled_base(write: &Authorization<'_, Change>, replaces: &dyn Fn(&str) -> bool) -> Result<EditBase, Refusal> {
-    let found = rows::find(write.worker(), write.mount().id, write.path())?;
+fn check_disabled(
+    write: &Authorization<'_, Change>,
+    state: &State,
+    replaces: &dyn Fn(&str) -> bool,
+) -> Result<(), Refusal> {
     // The outcome confirms a guess of the names, so the caller must be allowed to know them.
-    if let Some(found) = found
-        && keys::may_list_names(write)
-        && rows::is_disclosed(&found.record.attributes)
-        && let Some(version) = found.record.stored_version(found.record.current_number())
-        && keys::names(found.open(version)?.expose()).iter().map(String::as_str).all(replaces)
+    if keys::may_list_names(write)
+        && rows::is_disclosed(&state.record.attributes)
+        && let Some(value) = state.open_stored(write.worker(), state.number())?
+        && keys::names(value.expose()).iter().map(String::as_str).all(replaces)
     {
-        return Ok(EditBase { version: version.number, ..EditBase::ABSENT });
+        return Ok(());
     }
     let why = "the current version is disabled: write a new one, with all its variables, with `keyward kv put`";
     Err(Refusal::explained(Problem::SECRET_VERSION_DISABLED, why))

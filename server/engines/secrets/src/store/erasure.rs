@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keyward_api::outcome::Finding;
 use keyward_api::variables::Erasure;
 use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -9,12 +10,13 @@ use keyward_kv::holding::ValueDigest;
 use keyward_kv::keys::{is_kept, members};
 use keyward_kv::{SecretRecord, Selector, Status};
 use keyward_model::text::printable;
+use keyward_providers::Fault;
 
+use super::comparison::of_erasure;
 use super::credentials::Classifier;
-use super::variables::{fetch, find};
 use super::walk::{operator, unrecorded};
 use super::write::live;
-use super::{SecretStore, external};
+use super::{Rehearsal, external, rows};
 
 /// What an erasure would do.
 #[derive(Debug)]
@@ -23,28 +25,31 @@ pub struct ErasurePlan {
     pub erasure: Erasure,
     /// The number of the current version.
     pub current: u64,
-    /// The last version in which the variable had another value after this one, such as a mistake that was undone.
-    pub replaced_in: Option<u64>,
+    /// The things that go or stay, and that the request does not name.
+    pub findings: Vec<Finding>,
 }
 
-impl SecretStore {
+impl Rehearsal {
     /// What goes with the value that `key` has in the version of `read`. No read is counted.
     ///
     /// # Errors
     /// That version lacks the variable, a version cannot be compared, or a deleted current version holds the value.
-    pub async fn plan_erasure(read: &Authorization<'_, Read>, key: &str) -> Result<ErasurePlan, Refusal> {
-        let fetched = fetch(read).await?;
+    pub async fn plan_erasure(&mut self, read: &Authorization<'_, Read>, key: &str) -> Result<ErasurePlan, Refusal> {
+        let found = self.history(read).await?;
         let served = Box::pin(versions_in_store(read)).await?;
-        let classifier = Classifier::load(read.worker())?;
+        let worker = read.worker();
+        let classifier = Classifier::load(worker)?;
 
-        let barrier = &read.worker().app.barrier;
-        let found = find(read, &fetched, read.operation().reason)?;
+        if !found.exists {
+            return Err(Fault::Absent.into());
+        }
         let record = &found.record;
+        rows::check_reason(&record.attributes, read.operation().reason)?;
         ensure_comparable(record, &served)?;
 
         let current = record.current_number();
         let number = if let VersionSelector::Number(number) = read.operation().version { number } else { current };
-        let source = found.open_stored(number)?;
+        let source = found.open_stored(worker, number)?;
         let source = source.as_ref().map(|value| members(value.expose())).unwrap_or_default();
         let erased = source.get(key);
         // To take an earlier value instead would let a repeated request erase the next one too.
@@ -58,7 +63,7 @@ impl SecretStore {
             erased.is_some_and(|it| classifier.is_credential(key, *it) || classifier.is_credential(name, *it))
         };
         let mut erasure = Erasure::default();
-        if let Some(present) = found.open_stored(current)? {
+        if let Some(present) = found.open_stored(worker, current)? {
             let mut present = members(present.expose());
             present.retain(|_, value| is_kept(Some(&*value), erased));
             erasure.removed = present.remove(key).is_some();
@@ -66,14 +71,14 @@ impl SecretStore {
         }
         if erasure.removed {
             // The other variables go into a new version, which must not bring a deleted secret back.
-            live(record, Selector::Current, barrier.effective_now())?;
+            live(record, Selector::Current, found.now)?;
         }
 
         let mut replaced_in = None;
         let mut going = BTreeSet::new();
         let mut staying = BTreeSet::new();
         for version in record.stored() {
-            let value = found.open(version)?;
+            let value = found.open(worker, version)?;
             let mut others = members(value.expose());
             let count = others.len();
             others.retain(|name, value| {
@@ -99,7 +104,7 @@ impl SecretStore {
         let aliases = record.aliases.custom.iter().map(|(name, alias)| (name.as_str(), alias)).chain(built_in);
         let aliases = aliases.filter(|(_, alias)| erasure.versions.contains(&alias.version));
         erasure.aliases = aliases.map(|(name, _)| name.to_owned()).collect();
-        Ok(ErasurePlan { erasure, current, replaced_in })
+        Ok(ErasurePlan { findings: of_erasure(read, key, &erasure, replaced_in), erasure, current })
     }
 }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
+use keyward_api::outcome::Outcome;
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::metrics::ProviderOp;
@@ -26,25 +27,37 @@ use keyward_trace::Span;
 use keyward_wire::json::Raw;
 
 use super::edit::with_edits;
-use super::{SecretStore, approval, canonical_folder, kept_listings};
+use super::{Rehearsal, SecretStore, Stance, approval, canonical_folder, kept_listings};
 use crate::migration::source::unless_absent;
 
 /// Maximum number of times a key is merged again after a concurrent write.
 const MERGES_MAX: usize = 3;
+/// Maximum number of times a write is judged again after a concurrent one.
+const RETRIES_MAX: usize = 20;
 /// In a cluster, the longest time for a change, including name resolution and login. The next leader waits for longer
 /// than this before it switches a migration, because it cannot see this node's requests. A timeout gives 503 with an
 /// unknown outcome.
 pub(crate) const SEND_MAX: Duration = Duration::from_secs(9);
 
+/// The result of a change in an external store.
+#[derive(Debug)]
+pub struct Sent {
+    /// The store's answer. If nothing was sent, it describes the current version.
+    pub answer: ChangeResult,
+    /// What the change has done, with the harm that was accepted; `None` unless it was judged.
+    pub outcome: Option<Box<Outcome>>,
+    /// Whether nothing was sent, because it would change nothing.
+    pub is_unchanged: bool,
+}
+
 impl SecretStore {
     /// Sends a change to an external store, after auditing the intent. The caller records the outcome.
     ///
     /// # Errors
-    /// The mount is closed for writes, the `create`/`update` check fails, the change needs an approval, or the store
-    /// returns an error.
-    pub async fn send(authorization: &Authorization<'_, Change>) -> Result<ChangeResult, Refusal> {
+    /// The mount is closed for writes, the `create`/`update` check fails, the change does harm that `stance` does not
+    /// accept or needs an approval, or the store returns an error.
+    pub async fn send(authorization: &Authorization<'_, Change>, stance: &Stance) -> Result<Sent, Refusal> {
         let provider = provider(authorization)?;
-        let worker = authorization.worker();
         provider.check_writable()?;
 
         let _in_flight = register(authorization)?;
@@ -60,50 +73,45 @@ impl SecretStore {
         // The approval is used up last, so that a refusal of the other checks does not cost it.
         Self::check_existence(authorization).await?;
         Box::pin(super::leaked::check_external(authorization)).await?;
-        Box::pin(approval::consume(authorization, &*provider)).await?;
-
         if let Some(edit) = super::variables::Edit::of(authorization.operation()) {
             edit.audit(authorization)?;
         }
 
-        let cas = |cas: &Option<i64>| match *cas {
-            // The store verifies that the secret was not created since the existence check.
-            None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),
-            Some(_) if authorization.is_create_only() => Err(Fault::CasMismatch),
-            // No version has a negative number.
-            cas => cas.map(u64::try_from).transpose().map_err(|_| Fault::CasMismatch),
+        let change = authorization.operation();
+        let Some((judge, _)) = stance.about(change) else {
+            let answer = Box::pin(send_change(authorization, &*provider, None)).await?;
+            return Ok(Sent { answer, outcome: None, is_unchanged: false });
         };
 
-        let versions = match authorization.operation() {
-            Change::DeleteVersions(given) | Change::Undelete(given) | Change::Destroy(given) => numbers(given),
-            _ => Vec::new(),
-        };
-        let change = match authorization.operation() {
-            Change::Write { expires: Some(_), .. } => return Err(super::lifecycle::expiry::not_kept()),
-            Change::Write { data, cas: expected, .. } => kv::Change::Write { data, cas: cas(expected)? },
-            Change::Patch { data, cas: expected } => kv::Change::Patch { data, cas: cas(&expected.clone()?)? },
-            Change::SetKeys { keys, cas: expected } => {
-                return set_keys(authorization, &*provider, keys, cas(expected)?).await;
+        let mut retries = 0;
+        loop {
+            let verdict = Box::pin(Rehearsal::default().change(authorization, change, stance)).await?;
+            judge.enforce(&verdict.outcome)?;
+            let outcome = Some(Box::new(verdict.outcome));
+            if verdict.is_unchanged {
+                Self::audit_no_variables(authorization);
+                let answer =
+                    ChangeResult { version: verdict.version, raw_json: verdict.metadata, warnings: Vec::new() };
+                return Ok(Sent { answer, outcome, is_unchanged: true });
             }
-            Change::DeleteCurrent => kv::Change::Delete(None),
-            Change::DeleteVersions(_) => kv::Change::Delete(Some(&versions)),
-            Change::Undelete(_) => kv::Change::Undelete(&versions),
-            Change::Destroy(_) => kv::Change::Destroy(&versions),
-            Change::Remove => kv::Change::Remove,
-            Change::ForwardMetadata(settings, verb) => {
-                kv::Change::UpdateMetadata { settings, patch: *verb == Verb::Patch }
+
+            // Check-and-set ensures that the store replaces the version that was judged.
+            let has_no_cas = matches!(
+                change,
+                Change::Write { cas: None, .. }
+                    | Change::Patch { cas: Ok(None), .. }
+                    | Change::SetKeys { cas: None, .. }
+            );
+            let judged = verdict.version.filter(|_| has_no_cas && provider.counts_versions());
+            match Box::pin(send_change(authorization, &*provider, judged)).await {
+                Err(Refusal::Store(fault))
+                    if *fault == Fault::CasMismatch && judged.is_some() && retries < RETRIES_MAX =>
+                {
+                    retries += 1;
+                }
+                answer => return Ok(Sent { answer: answer?, outcome, is_unchanged: false }),
             }
-            Change::ForwardConfig(settings) => {
-                record_intent(authorization).await?;
-                return timed(authorization, ProviderOp::Config, provider.configure(worker, settings)).await;
-            }
-            Change::Create { .. }
-            | Change::AddVersions(_)
-            | Change::DeleteAll
-            | Change::UpdateMetadata(..)
-            | Change::Lifecycle(_) => return Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)),
-        };
-        send(authorization, &*provider, change).await
+        }
     }
 
     /// Checks ahead of a change that the mount takes writes, and that no rotation forbids it.
@@ -149,10 +157,10 @@ impl SecretStore {
     ///
     /// # Errors
     /// The error in `outcome`, or a failure to record it.
-    pub async fn record_sent(
+    pub async fn record_sent<T>(
         authorization: &Authorization<'_, Change>,
-        outcome: Result<ChangeResult, Refusal>,
-    ) -> Result<ChangeResult, Refusal> {
+        outcome: Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let announce = |draft: &mut Draft<'_>| mark_secret_path(draft, authorization.mount().id, authorization.path());
         if outcome.is_ok() && authorization.worker().write(authorization.audit(), announce).await.is_ok() {
             return outcome;
@@ -167,6 +175,54 @@ impl SecretStore {
     pub async fn external_config(authorization: &Authorization<'_, ReadMetadata>) -> Result<Box<str>, Refusal> {
         timed(authorization, ProviderOp::Config, provider(authorization)?.config(authorization.worker())).await
     }
+}
+
+/// Sends the authorized change. `judged` is the version that it must replace, if it names none itself.
+async fn send_change(
+    authorization: &Authorization<'_, Change>,
+    provider: &dyn Provider,
+    judged: Option<u64>,
+) -> Result<ChangeResult, Refusal> {
+    Box::pin(approval::consume(authorization, provider)).await?;
+
+    let cas = |cas: &Option<i64>| match *cas {
+        // The store verifies that the secret was not created since the existence check.
+        None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),
+        Some(_) if authorization.is_create_only() => Err(Fault::CasMismatch),
+        None => Ok(judged),
+        // No version has a negative number.
+        Some(cas) => u64::try_from(cas).map(Some).map_err(|_| Fault::CasMismatch),
+    };
+
+    let versions = match authorization.operation() {
+        Change::DeleteVersions(given) | Change::Undelete(given) | Change::Destroy(given) => numbers(given),
+        _ => Vec::new(),
+    };
+    let change = match authorization.operation() {
+        Change::Write { expires: Some(_), .. } => return Err(super::lifecycle::expiry::not_kept()),
+        Change::Write { data, cas: expected, .. } => kv::Change::Write { data, cas: cas(expected)? },
+        Change::Patch { data, cas: expected } => kv::Change::Patch { data, cas: cas(&expected.clone()?)? },
+        Change::SetKeys { keys, cas: expected } => {
+            return set_keys(authorization, provider, keys, cas(expected)?).await;
+        }
+        Change::DeleteCurrent => kv::Change::Delete(None),
+        Change::DeleteVersions(_) => kv::Change::Delete(Some(&versions)),
+        Change::Undelete(_) => kv::Change::Undelete(&versions),
+        Change::Destroy(_) => kv::Change::Destroy(&versions),
+        Change::Remove => kv::Change::Remove,
+        Change::ForwardMetadata(settings, verb) => kv::Change::UpdateMetadata { settings, patch: *verb == Verb::Patch },
+        Change::ForwardConfig(settings) => {
+            record_intent(authorization).await?;
+            return timed(authorization, ProviderOp::Config, provider.configure(authorization.worker(), settings))
+                .await;
+        }
+        Change::Create { .. }
+        | Change::AddVersions(_)
+        | Change::DeleteAll
+        | Change::UpdateMetadata(..)
+        | Change::Lifecycle(_) => return Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)),
+    };
+    send(authorization, provider, change).await
 }
 
 pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {

@@ -6,11 +6,11 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_kv::keys::{is_kept, members};
 use keyward_model::SecretBytes;
 use keyward_model::text::printable;
-use keyward_providers::Fault;
 
+use super::comparison::State;
 use super::keys::{self, ReadNames};
 use super::variables::{VariableHistory, history};
-use super::{SecretStore, edit};
+use super::{SecretStore, edit, rows};
 
 /// The variables of a current version.
 #[derive(Debug)]
@@ -71,9 +71,10 @@ impl SecretStore {
 
 /// The current version, and its value unless it is deleted or destroyed.
 async fn current(secret: &Authorization<'_, ReadNames>) -> Result<(u64, Option<SecretBytes>), Refusal> {
-    match Box::pin(edit::current(secret)).await {
-        Ok(base) if !base.is_readable => Err(Refusal::Denied),
-        Ok(base) => Ok((base.version, Some(base.value.ok_or(Fault::Absent)?))),
+    let state = Box::pin(State::load(secret)).await?;
+    match state.current() {
+        Ok(_) if !rows::is_disclosed(&state.record.attributes) => Err(Refusal::Denied),
+        Ok(value) => Ok((state.number(), Some(SecretBytes::new(value.to_vec())))),
         Err(refusal) => edit::removed_version(&refusal).map(|version| (version, None)).ok_or(refusal),
     }
 }

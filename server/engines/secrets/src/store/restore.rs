@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::outcome::{Accepted, Finding};
 use keyward_api::restore::RestoredSecret;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
@@ -32,7 +33,7 @@ use self::source::Source;
 use super::attribution::Caller;
 use super::destroyed::Destroyed;
 use super::write::{Writer, check_mount};
-use super::{SecretStore, rows};
+use super::{Intent, Judge, Rehearsal, SecretStore, Stance, comparison, rows};
 
 /// Secrets that are read from the backup at once.
 const PAGE: usize = 16;
@@ -82,6 +83,8 @@ pub struct RestoreReport {
     pub secrets: Vec<RestoredSecret>,
     /// The number of restored values that had been destroyed since the backup.
     pub revived: usize,
+    /// The harm: in a dry run all of it, and otherwise what the caller has accepted.
+    pub findings: Vec<Finding>,
     /// The last refusal of a leaked value, which becomes the response once the folder is done.
     leak: Option<(Problem, Box<str>)>,
 }
@@ -100,59 +103,47 @@ enum Outcome {
 /// A secret in the backup, and the version that is restored.
 type Versioned = (SecretRecord, Source);
 
+/// The ways to go through the secrets of a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Finds the harm before the first write, and records nothing.
+    Rehearsal,
+    DryRun,
+    Real,
+}
+
 struct Restore<'a> {
     by: Restorer<'a>,
     backup: &'a BackupMount<'a>,
     mount: &'a Arc<Mount>,
     tree: Tree,
-    dry_run: bool,
+    accepted: &'a Accepted,
+    pass: Pass,
 }
 
 impl SecretStore {
     /// Restores the secret `top`, unless `only_below`, and all secrets below it. `mount` must have the KV version of `backup`.
     ///
     /// # Errors
-    /// The backup is damaged, the mount is closed, a value has leaked, or nothing can be written. Restored secrets stay.
+    /// There is harm that is not `accepted`, and nothing is restored. Or the backup is damaged, the mount is closed, a
+    /// value has leaked, or nothing can be written; restored secrets then stay.
     pub async fn restore(
         by: Restorer<'_>,
         backup: &BackupMount<'_>,
         mount: &Arc<Mount>,
         (top, only_below): (&str, bool),
+        accepted: &Accepted,
         dry_run: bool,
     ) -> Result<RestoreReport, Refusal> {
-        // An error in the backup must not count as damage on this node.
-        fn unreadable<E>(_: E) -> Refusal {
-            Refusal::malformed("a row of the backup does not decrypt; use another backup")
+        let restore = |pass| Restore { by, backup, mount, tree: rows::tree_of(mount), accepted, pass };
+        let mut rehearsal = Rehearsal::of_batch(if only_below { PAGE } else { 1 });
+        if !dry_run && !accepted.is_all() && matches!(by, Restorer::Caller(_)) {
+            let rehearsed = Box::pin(restore(Pass::Rehearsal).all(top, only_below, &mut rehearsal)).await?;
+            Refusal::unless_accepted(accepted, rehearsed.findings)?;
         }
 
-        let restore = Restore { by, backup, mount, tree: rows::tree_of(mount), dry_run };
-        let tree = Tree { mount: backup.id, ..restore.tree };
-        let keyring = backup.keyring;
-        let reader = backup.reader;
-        let mut report = RestoreReport::default();
-
-        let own = reader.row(tree.leaves, &tree.key(keyring, top)).map_err(unreadable)?;
-        if !only_below
-            && !top.is_empty()
-            && let Some(row) = own
-        {
-            restore.secret(top, &row, true, &mut report).await?;
-        }
-
-        let mut next = Some(top.to_owned());
-        let mut after = None;
-        while let Some(folder) = &next {
-            let mut page = tree.leaves_after(keyring, reader, folder, after.as_deref(), PAGE).map_err(unreadable)?;
-            for (name, row) in &page {
-                restore.secret(&join(folder, name), row, false, &mut report).await?;
-            }
-            after = page.pop().map(|(name, _)| name);
-            if after.is_none() {
-                next = tree.folder_after(keyring, reader, top, folder, true).map_err(unreadable)?;
-            }
-            tokio::task::yield_now().await;
-        }
-
+        let pass = if dry_run { Pass::DryRun } else { Pass::Real };
+        let mut report = Box::pin(restore(pass).all(top, only_below, &mut rehearsal)).await?;
         report.secrets.order_by(|a, b| a.path.cmp(&b.path));
 
         let Some((problem, cause)) = report.leak.take() else { return Ok(report) };
@@ -169,8 +160,50 @@ impl SecretStore {
 }
 
 impl Restore<'_> {
+    async fn all(&self, top: &str, only_below: bool, rehearsal: &mut Rehearsal) -> Result<RestoreReport, Refusal> {
+        // An error in the backup must not count as damage on this node.
+        fn unreadable<E>(_: E) -> Refusal {
+            Refusal::malformed("a row of the backup does not decrypt; use another backup")
+        }
+
+        let tree = Tree { mount: self.backup.id, ..self.tree };
+        let keyring = self.backup.keyring;
+        let reader = self.backup.reader;
+        let mut report = RestoreReport::default();
+
+        let own = reader.row(tree.leaves, &tree.key(keyring, top)).map_err(unreadable)?;
+        if !only_below
+            && !top.is_empty()
+            && let Some(row) = own
+        {
+            self.secret(top, &row, true, rehearsal, &mut report).await?;
+        }
+
+        let mut next = Some(top.to_owned());
+        let mut after = None;
+        while let Some(folder) = &next {
+            let mut page = tree.leaves_after(keyring, reader, folder, after.as_deref(), PAGE).map_err(unreadable)?;
+            for (name, row) in &page {
+                self.secret(&join(folder, name), row, false, rehearsal, &mut report).await?;
+            }
+            after = page.pop().map(|(name, _)| name);
+            if after.is_none() {
+                next = tree.folder_after(keyring, reader, top, folder, true).map_err(unreadable)?;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(report)
+    }
+
     /// `is_named` is false for a secret that is restored because it is in a folder.
-    async fn secret(&self, path: &str, row: &Row, is_named: bool, report: &mut RestoreReport) -> Result<(), Refusal> {
+    async fn secret(
+        &self,
+        path: &str,
+        row: &Row,
+        is_named: bool,
+        rehearsal: &mut Rehearsal,
+        report: &mut RestoreReport,
+    ) -> Result<(), Refusal> {
         let audit_context = self.audit_context(EventKind::SecretPermit, "read");
 
         // A restore cannot be repeated as a whole, so each decision waits for the remote decision point by itself.
@@ -194,18 +227,21 @@ impl Restore<'_> {
         let destroyed = opened.as_ref().ok().and_then(|opened| self.destroyed_at(opened.as_ref()?.0.as_ref()));
         // In a folder of another tenant, the cluster's operator learns no names and replaces no values.
         let is_hidden = !is_named && self.authorizer().is_none();
+        let judging = (rehearsal, &mut report.findings);
         let (outcome, note) = match opened {
             Ok(_) if destroyed.is_some() && self.backup.skips_destroyed => {
                 (Outcome::Skipped("its value was destroyed since the backup"), None)
             }
-            Ok(Some((earlier, value))) => match self.restore(&read, earlier.as_ref(), value, is_hidden).await {
-                // One leak must not keep the rest of the folder from being restored.
-                Err(Refusal::Described(problem, text)) if !is_named && text.starts_with(super::leaked::REFUSAL) => {
-                    report.leak = Some((problem, text));
-                    (Outcome::Failed("it has a leaked or revoked value in the backup"), None)
+            Ok(Some((earlier, value))) => {
+                match self.restore(&read, earlier.as_ref(), value, is_hidden, judging).await {
+                    // One leak must not keep the rest of the folder from being restored.
+                    Err(Refusal::Described(problem, text)) if !is_named && text.starts_with(super::leaked::REFUSAL) => {
+                        report.leak = Some((problem, text));
+                        (Outcome::Failed("it has a leaked or revoked value in the backup"), None)
+                    }
+                    outcome => (outcome?, earlier.and_then(|(_, source)| source.note())),
                 }
-                outcome => (outcome?, earlier.and_then(|(_, source)| source.note())),
-            },
+            }
             Ok(None) => {
                 (Outcome::Skipped("each of its versions was deleted, destroyed or disabled in the backup"), None)
             }
@@ -242,6 +278,7 @@ impl Restore<'_> {
         earlier: Option<&Versioned>,
         value: SecretBytes,
         only_missing: bool,
+        (rehearsal, findings): (&mut Rehearsal, &mut Vec<Finding>),
     ) -> Result<Outcome, Refusal> {
         if let Some((_, source)) = earlier {
             // The old version becomes the current one, so the right to read only the current one is not enough.
@@ -313,6 +350,17 @@ impl Restore<'_> {
             }
         }
 
+        // The cluster's operator may learn nothing about the values and readers in another tenant.
+        let stance = match self.authorizer() {
+            Some(caller) => {
+                let judge = caller.consult(|| Judge::new(&write, self.accepted.clone())).await?;
+                judge.of(Intent { names_all: true, is_restore: true, ..Intent::default() })
+            }
+            None => Stance::Unjudged,
+        };
+        let verdict = Box::pin(rehearsal.change(&write, write.operation(), &stance)).await;
+        rehearsal.retain(&|_, _| false);
+
         let decide = |draft: &mut Draft<'_>| {
             check_mount(draft, &write)?;
             if expires.is_some_and(|at| at <= draft.now()) {
@@ -324,19 +372,27 @@ impl Restore<'_> {
             }
 
             match (write.operation(), earlier) {
-                (Change::AddVersions(versions), Some(earlier)) => self.put_version(draft, &write, earlier, versions),
-                (Change::Write { data, .. }, _) => self.put_entry(draft, &write, data),
+                (Change::AddVersions(versions), Some(earlier)) => {
+                    self.put_version(draft, (&write, &stance), earlier, versions)
+                }
+                (Change::Write { data, .. }, _) => self.put_entry(draft, (&write, &stance), data),
                 _ => Err(Refusal::internal("a restore has another change than it made")),
             }
         };
-        Ok(worker.write(&audit_context, decide).await?.0)
+        let outcome = worker.write(&audit_context, decide).await?.0;
+        match (outcome, verdict) {
+            (Outcome::Restored(_), Ok(verdict)) => findings.extend(verdict.outcome.findings),
+            (Outcome::Restored(_), Err(refusal)) if self.pass != Pass::Real => return Err(refusal),
+            _ => {}
+        }
+        Ok(outcome)
     }
 
     /// Adds the earlier value as a version. A secret that was removed also gets back its settings and its version number.
     fn put_version(
         &self,
         draft: &mut Draft<'_>,
-        write: &Authorization<'_, Change>,
+        (write, stance): (&Authorization<'_, Change>, &Stance),
         (earlier, source): &Versioned,
         versions: &Versions,
     ) -> Result<Outcome, Refusal> {
@@ -373,7 +429,7 @@ impl Restore<'_> {
         }
 
         let guard = super::leaked::Guard::before(draft, write)?;
-        if self.dry_run {
+        if self.pass != Pass::Real {
             let value = versions.values.first().map(|(_, value)| SecretBytes::new(value.expose().clone()));
             if let Some(guard) = &guard {
                 guard.check(draft, value)?;
@@ -381,6 +437,7 @@ impl Restore<'_> {
             return Ok(Outcome::Restored(None));
         }
 
+        let judged = comparison::Guard::before(draft, write, stance)?;
         let (key, record) = match found {
             Some(found) => found,
             None => {
@@ -399,10 +456,14 @@ impl Restore<'_> {
         };
 
         let caller = Caller::of(write.session());
-        let writer = Writer { authorization: write, config: self.mount.kv.unwrap_or_default(), caller, mount, path };
+        let config = self.mount.kv.unwrap_or_default();
+        let writer = Writer { authorization: write, config, caller, mount, path, is_judged: judged.is_some() };
         let version = writer.append_all(draft, &key, record, Operation::Update, versions)?.versions.pop();
         if let Some(guard) = &guard {
             guard.enforce(draft, write)?;
+        }
+        if let Some(judged) = &judged {
+            judged.enforce(draft, write)?;
         }
 
         write.audit().borrow_mut().version = version;
@@ -413,14 +474,14 @@ impl Restore<'_> {
     fn put_entry(
         &self,
         draft: &mut Draft<'_>,
-        write: &Authorization<'_, Change>,
+        (write, stance): (&Authorization<'_, Change>, &Stance),
         value: &SecretBytes,
     ) -> Result<Outcome, Refusal> {
         match rows::entry_in(draft, self.tree, write.path())? {
             Some(present) if is_same(present.expose(), value.expose()) => return Ok(Outcome::Unchanged),
             Some(_) => return Ok(Outcome::Failed("its present value would be lost in KV version 1: delete it first")),
-            None if self.dry_run => {}
-            None => drop(SecretStore::apply(draft, write)?),
+            None if self.pass != Pass::Real => {}
+            None => drop(SecretStore::apply(draft, write, stance)?),
         }
         Ok(Outcome::Restored(None))
     }
@@ -514,6 +575,7 @@ impl Restore<'_> {
     ) -> Result<Option<T>, Refusal> {
         let Some(authorizer) = self.authorizer() else { return decide().map(Some) };
         match authorizer.consult(decide).await {
+            Err(refusal) if refusal.is_denial() && self.pass == Pass::Rehearsal => Ok(None),
             Err(refusal) if refusal.is_denial() => {
                 let worker = authorizer.worker();
                 let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));

@@ -10,7 +10,6 @@
 pub(super) mod edits;
 mod external;
 pub(super) mod lock;
-mod undo;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use keyward_core::authorization::secret::{
     Authorization, Change, KeyEdit, KeySource, Read, ReadMetadata, Reason, VersionSelector,
 };
 use keyward_core::error::{Problem, Refusal};
-use keyward_kv::changes::{Cause, Comparison, Open, Replaced, Step, Undos, VariableChange};
+use keyward_kv::changes::{Cause, Comparison, Replaced, Step, Undos, VariableChange};
 use keyward_kv::keys::{each_member, members};
 use keyward_kv::{Attribution, Resolution, SecretRecord, Selector, Version};
 use keyward_model::SecretBytes;
@@ -60,20 +60,6 @@ impl SecretStore {
     /// The caller may not know the names, there is no such secret, or its mount keeps no versions.
     pub async fn variable_history(metadata: &Authorization<'_, ReadMetadata>) -> Result<VariableHistory, Refusal> {
         history(metadata).await
-    }
-
-    /// Asks a question about what an undo goes back to. `read` is the read of the present value, and is not counted.
-    ///
-    /// # Errors
-    /// There is no such secret, its attributes forbid the read, or its mount keeps no versions.
-    pub(super) async fn ask_log<T>(
-        read: &Authorization<'_, Read>,
-        question: impl FnOnce(&SecretRecord, Undos, Open<'_>) -> T,
-    ) -> Result<T, Refusal> {
-        let fetched = fetch(read).await?;
-        let undos = undos(read);
-        let found = find(read, &fetched, read.operation().reason)?;
-        Ok(question(&found.record, undos, &mut |version: &Version| found.open(version).ok()))
     }
 
     /// The variables whose values a writer knows, by the member `given_variables` of the write's audit record.
@@ -256,7 +242,7 @@ fn is_reader(change: &Authorization<'_, Change>, record: &SecretRecord) -> bool 
         && caller.permits_locally(change.mount(), change.path(), &read).unwrap_or(false)
 }
 
-fn undos<O>(secret: &Authorization<'_, O>) -> Undos {
+pub(super) fn undos<O>(secret: &Authorization<'_, O>) -> Undos {
     if secret.mount().is_local() { Undos::Logged } else { Undos::Inferred }
 }
 
@@ -287,7 +273,7 @@ pub(super) async fn fetch<O>(authorization: &Authorization<'_, O>) -> Result<Fet
     Ok(Box::pin(Fetched::one(authorization.worker(), mount, authorization.path())).await)
 }
 
-pub(super) fn find<'a, O>(
+fn find<'a, O>(
     authorization: &Authorization<'a, O>,
     fetched: &Fetched,
     reason: Reason,

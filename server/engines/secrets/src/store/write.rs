@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_api::error::Code;
+use keyward_api::outcome::Outcome;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, KeyEdit, Reason};
 use keyward_core::error::{Problem, Refusal};
@@ -27,7 +28,7 @@ use super::leaked::erased::note_values;
 use super::read::{is_named, version_metadata};
 use super::rotation::{edits, lock};
 use super::variables::{Edit, Served, log_derived_steps};
-use super::{SecretStore, approval, canonical, destroyed, keys, leaked, migrated, rows, watch};
+use super::{SecretStore, Stance, approval, canonical, comparison, destroyed, keys, leaked, migrated, rows, watch};
 
 /// The result of a change.
 #[derive(Debug, Default)]
@@ -36,6 +37,10 @@ pub struct ChangeOutcome {
     pub record: Option<SecretRecord>,
     /// The numbers of the versions that were added.
     pub versions: Vec<u64>,
+    /// What it has done, with the harm that was accepted; `None` unless it was judged.
+    pub outcome: Option<Box<Outcome>>,
+    /// Whether a judged write has added no version, because it changes nothing.
+    pub is_unchanged: bool,
 }
 
 /// Why a change was not made. The APIs word these differently.
@@ -62,6 +67,8 @@ pub(super) struct Writer<'a> {
     pub(super) caller: Caller<'a>,
     pub(super) mount: Id,
     pub(super) path: &'a str,
+    /// False for Vault's clients and for the server itself.
+    pub(super) is_judged: bool,
 }
 
 impl SecretStore {
@@ -69,10 +76,11 @@ impl SecretStore {
     ///
     /// # Errors
     /// The mount changed since the decision; the secret is not as the change expects; the command grows too large;
-    /// the change needs an approval.
+    /// the change does harm that `stance` does not accept, or needs an approval.
     pub fn apply(
         draft: &mut Draft<'_>,
         authorization: &Authorization<'_, Change>,
+        stance: &Stance,
     ) -> Result<ChangeOutcome, ChangeError> {
         let mount = authorization.mount();
         let path = authorization.path();
@@ -83,17 +91,30 @@ impl SecretStore {
             authorization.check_existence(rows::exists_in(draft, tree, path)?)?;
         }
 
+        let judged = comparison::Guard::before(draft, authorization, stance)?;
+        if let Some(judged) = &judged
+            && let Some(unchanged) = judged.unchanged(authorization)?
+        {
+            Self::audit_no_variables(authorization);
+            return Ok(unchanged);
+        }
+        let judge = |draft: &mut Draft<'_>| {
+            judged.as_ref().map(|judged| judged.enforce(draft, authorization).map(Box::new)).transpose()
+        };
+
         if let Some(edit) = Edit::of(authorization.operation()) {
             edit.audit(authorization)?;
         }
 
         // KV version 1 and cubbyholes have plain entries, without the versions that the rest is about.
         if tree.leaves == Table::Entries {
-            return Ok(apply_to_entry(draft, authorization, tree).map(|()| ChangeOutcome::default())?);
+            apply_to_entry(draft, authorization, tree)?;
+            return Ok(ChangeOutcome { outcome: judge(draft)?, ..ChangeOutcome::default() });
         }
 
         let caller = Caller::of(authorization.session());
-        let writer = Writer { authorization, config: mount.kv.unwrap_or_default(), caller, mount: mount.id, path };
+        let config = mount.kv.unwrap_or_default();
+        let writer = Writer { authorization, config, caller, mount: mount.id, path, is_judged: judged.is_some() };
         let before = if approval::may_be_gated(authorization.operation()) {
             rows::record_in(draft, authorization)?
         } else {
@@ -111,6 +132,7 @@ impl SecretStore {
             guard.enforce(draft, authorization)?;
             applied.record = rows::record_in(draft, authorization)?;
         }
+        applied.outcome = judge(draft)?;
 
         if let Some((caching, record)) = caching.zip(applied.record.as_ref()) {
             caching.announce_change(draft, mount.id, path, record)?;
@@ -134,6 +156,11 @@ impl SecretStore {
         }
 
         Ok(applied)
+    }
+
+    /// Notes in the audit record that a write has changed nothing. A record without this list may concern any variable.
+    pub fn audit_no_variables(write: &Authorization<'_, Change>) {
+        write.audit().borrow_mut().details.get_or_insert_default().variable_refs = Some(Vec::new());
     }
 
     /// Checks `create` against `update` ahead of a change, for requests that authorize all their operations before the
@@ -380,6 +407,9 @@ impl Writer<'_> {
         let merged = patch::merge(stored.expose(), data).map_err(Refusal::internal)?;
         let value = to_stored(merged.expose());
 
+        // A patch by one of Keyward's clients is an edit of variables, which keeps more versions.
+        record.log.has_edits |= self.is_judged;
+
         let number = self.add_version(draft, &mut record, cas, Status::Current, Operation::Patch, value.expose())?;
         self.update_next(draft, &mut record)?;
         save(draft, &key, record, vec![number])
@@ -511,7 +541,7 @@ impl Writer<'_> {
             rows::put_record(draft, &key, &record)?;
         }
 
-        Ok(ChangeOutcome { record: Some(record), versions: Vec::new() })
+        Ok(ChangeOutcome { record: Some(record), ..ChangeOutcome::default() })
     }
 
     /// Deletes or undeletes a whole secret. The versions are known only now, so parameter rules see them now.
@@ -539,7 +569,7 @@ pub(super) fn save(
     versions: Vec<u64>,
 ) -> Result<ChangeOutcome, ChangeError> {
     rows::put_record(draft, key, &record)?;
-    Ok(ChangeOutcome { record: Some(record), versions })
+    Ok(ChangeOutcome { record: Some(record), versions, ..ChangeOutcome::default() })
 }
 
 /// Removes a KV version 2 secret, notifies watchers, and tracks the removal in case a migration is switched back.

@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 
 use keyward_api::bulk::{OperationResult, Stage};
+use keyward_api::outcome::Outcome;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, SecretSettings, VersionSelector, Versions};
 use keyward_core::error::{Problem, Refusal};
@@ -15,14 +16,27 @@ use keyward_core::request::input::signed;
 use keyward_kv::external::{Fault, Value};
 use keyward_kv::{Status, from_stored, is_same};
 use keyward_model::SecretBytes;
-use keyward_secrets::store::{History, SecretStore, is_kv1};
+use keyward_secrets::store::{History, Intent, Rehearsal, SecretStore, Sent, Stance, Verdict, is_kv1};
 use keyward_state::Draft;
 use serde_json::json;
 
 use super::decide::AuthorizedCopy;
-use super::run::{self, Failed, write_audited};
+use super::run::{self, Failed, add_findings, write_audited};
 
 impl<'a> AuthorizedCopy<'a> {
+    /// Tries the copy or move out.
+    ///
+    /// # Errors
+    /// As [`AuthorizedCopy::run`].
+    pub(super) async fn rehearse(&self, rehearsal: &mut Rehearsal) -> Result<OperationResult, Refusal> {
+        let mut result = super::rehearse::result(Box::pin(self.rehearse_write(rehearsal)).await?);
+        if let Some(delete) = &self.delete {
+            let deleted = Box::pin(rehearsal.change(delete, delete.operation(), &self.deletion)).await?;
+            add_findings(&mut result, Some(deleted.outcome));
+        }
+        Ok(result)
+    }
+
     /// Copies or moves a secret and writes the audit records.
     ///
     /// # Errors
@@ -38,9 +52,9 @@ impl<'a> AuthorizedCopy<'a> {
             });
             done.await.map_err(Failed::from)
         } else if to_local {
-            self.import().await
+            Box::pin(self.import()).await
         } else {
-            self.export().await
+            Box::pin(self.export()).await
         };
 
         let must_be_new = self.copy.expected == Some(0);
@@ -49,10 +63,9 @@ impl<'a> AuthorizedCopy<'a> {
                 if !self.complete_earlier_copy().await? {
                     return Err(failed);
                 }
-                let unchanged = OperationResult { unchanged: true, ..OperationResult::done() };
-                Ok(with_warning(unchanged, &self.delete_source().await?))
+                Box::pin(self.delete_source(self.result(&[], None, true))).await
             }
-            Ok(done) if !(from_local && to_local) => Ok(with_warning(done, &self.delete_source().await?)),
+            Ok(done) if !(from_local && to_local) => Box::pin(self.delete_source(done)).await,
             // A local move has deleted its source in the same command.
             done => done,
         }
@@ -64,11 +77,11 @@ impl<'a> AuthorizedCopy<'a> {
     /// See [`AuthorizedCopy::run`].
     pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
         let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all_versions)?;
-        let numbers = self.put(draft, &self.authorize_write(versions)?)?;
-        let Some(delete) = &self.delete else { return Ok(self.result(&numbers)) };
+        let mut result = self.put(draft, &self.authorize_write(versions)?)?;
+        let Some(delete) = &self.delete else { return Ok(result) };
         let missing = self.metadata.as_ref().map(|it| SecretStore::not_moved(draft, it, &self.write)).transpose()?;
-        SecretStore::apply(draft, delete)?;
-        Ok(with_warning(self.result(&numbers), &missing.unwrap_or_default()))
+        add_findings(&mut result, run::apply(draft, delete, &self.deletion)?.keys);
+        Ok(with_warning(result, &missing.unwrap_or_default()))
     }
 
     /// The audit contexts of the actions on the source.
@@ -80,12 +93,25 @@ impl<'a> AuthorizedCopy<'a> {
         std::iter::once(self.read.audit()).chain(self.metadata.as_ref().map(Authorization::audit))
     }
 
-    /// Writes a local destination. Returns the numbers of the new versions.
-    fn put(&self, draft: &mut Draft<'_>, write: &Authorization<'_, Change>) -> Result<Vec<u64>, Refusal> {
+    /// The stance of the write. A caller who states the version of the destination means to replace all of it.
+    fn stance(&self) -> Stance {
+        let names_all = self.copy.expected.is_some_and(|number| number > 0);
+        self.judge.of(Intent { names_all, ..Intent::of_copy(&self.read) })
+    }
+
+    async fn rehearse_write(&self, rehearsal: &mut Rehearsal) -> Result<Verdict, Refusal> {
+        rehearsal.add_source(&self.judge, &self.read, &self.write).await?;
+        let destination = (&self.write, self.copy.expected.map(signed));
+        rehearsal.copy((&self.read, self.copy.all_versions), destination, &self.stance()).await
+    }
+
+    /// Writes a local destination.
+    fn put(&self, draft: &mut Draft<'_>, write: &Authorization<'_, Change>) -> Result<OperationResult, Refusal> {
         if self.needs_absent_entry() {
             SecretStore::check_absent(draft, write)?;
         }
-        Ok(SecretStore::apply(draft, write)?.versions)
+        let applied = SecretStore::apply(draft, write, &self.stance())?;
+        Ok(self.result(&applied.versions, applied.outcome.map(|outcome| *outcome), applied.is_unchanged))
     }
 
     /// Whether the destination must not exist, and has no check-and-set to ensure that.
@@ -125,10 +151,14 @@ impl<'a> AuthorizedCopy<'a> {
         }
     }
 
-    fn result(&self, numbers: &[u64]) -> OperationResult {
+    fn result(&self, numbers: &[u64], outcome: Option<Outcome>, unchanged: bool) -> OperationResult {
+        let done = OperationResult { keys: Some(outcome.unwrap_or_default()), unchanged, ..OperationResult::done() };
+        if unchanged {
+            return done;
+        }
         let version = self.write.audit().borrow().version;
         let versions = self.copy.all_versions.then(|| numbers.to_vec());
-        OperationResult { version: version.into(), versions, ..OperationResult::done() }
+        OperationResult { version: version.into(), versions, ..done }
     }
 
     /// Copies from an external store to this server.
@@ -137,11 +167,11 @@ impl<'a> AuthorizedCopy<'a> {
         let write = self.authorize_write(record_failure(&self.read, versions).await?);
         let write = record_failure(&self.write, write).await?;
         let put = |draft: &mut Draft<'_>| {
-            let numbers = self.put(draft, &write)?;
+            let result = self.put(draft, &write)?;
             self.add_audit_records(self.read_records());
-            Ok(numbers)
+            Ok(result)
         };
-        Ok(self.result(&write_audited(write.worker(), write.audit(), None, put).await?))
+        Ok(write_audited(write.worker(), write.audit(), None, put).await?)
     }
 
     /// Copies to an external store, with one write per version so that only one value is in memory at a time. The
@@ -162,6 +192,15 @@ impl<'a> AuthorizedCopy<'a> {
             record_failure(&self.write, SecretStore::check_absent_in_store(&self.write).await).await?;
         }
 
+        // Only the last of several versions stays current, so they are judged as one change.
+        let mut outcome = None;
+        let mut stance = self.stance();
+        if !earlier.is_empty() {
+            outcome = record_failure(&self.write, Box::pin(self.judge_whole()).await).await?;
+            stance = Stance::Unjudged;
+        }
+
+        let mut is_unchanged = false;
         let mut expected = if is_kv1(self.write.mount()) { None } else { self.copy.expected };
         let mut numbers = Vec::new();
         let mut next = 0;
@@ -178,10 +217,12 @@ impl<'a> AuthorizedCopy<'a> {
             next += 1;
 
             let Some(value) = value else { continue };
-            match self.send(Change::write(value, expected.map(signed))).await {
-                Ok(version) => {
-                    numbers.extend(version);
-                    expected = version;
+            match Box::pin(self.send(Change::write(value, expected.map(signed)), &stance)).await {
+                Ok(sent) => {
+                    is_unchanged = sent.is_unchanged;
+                    outcome = sent.outcome.map(|outcome| *outcome).or(outcome);
+                    expected = sent.answer.version;
+                    numbers.extend(expected.filter(|_| !is_unchanged));
                 }
                 // Resume an interrupted copy.
                 Err(refusal) if numbers.is_empty() && expected == Some(0) && is_cas_mismatch(&refusal) => {
@@ -200,10 +241,20 @@ impl<'a> AuthorizedCopy<'a> {
             let is_new = numbers.first() == Some(&1);
             let sent = SecretStore::send_labels(&self.write, &history.labels, is_new).await;
             SecretStore::record_sent(&self.write, sent).await.map_err(|refusal| failed(refusal, &numbers))?;
+            is_unchanged = false;
         }
 
         self.write.audit().borrow_mut().version = numbers.last().copied();
-        Ok(self.result(&numbers))
+        Ok(self.result(&numbers, outcome, is_unchanged))
+    }
+
+    /// `None` if the destination must be new and is not. Its first write then fails, or resumes a copy that was judged.
+    async fn judge_whole(&self) -> Result<Option<Outcome>, Refusal> {
+        match self.rehearse_write(&mut Rehearsal::default()).await {
+            Ok(Verdict { outcome, .. }) => self.judge.enforce(&outcome).map(|()| Some(outcome)),
+            Err(refusal) if self.copy.expected == Some(0) && is_cas_mismatch(&refusal) => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
     }
 
     /// Returns the source's history, the value to write last, and authorizations for the earlier versions.
@@ -240,10 +291,10 @@ impl<'a> AuthorizedCopy<'a> {
         record_failure(&self.write, check(SecretBytes::new(last.expose().clone()))).await
     }
 
-    /// Authorizes and sends one write. Returns the number of the new version.
-    async fn send(&self, change: Change) -> Result<Option<u64>, Refusal> {
+    /// Authorizes and sends one write.
+    async fn send(&self, change: Change, stance: &Stance) -> Result<Sent, Refusal> {
         let write = record_failure(&self.write, self.write.reauthorize(change)).await?;
-        Ok(SecretStore::record_sent(&write, SecretStore::send(&write).await).await?.version)
+        run::send(&write, stance).await
     }
 
     /// Returns the destination's version count if its versions are exactly a prefix of `earlier`, otherwise 0.
@@ -311,21 +362,27 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(expires.is_some_and(|expires| end.is_none_or(|end| end > expires)))
     }
 
-    /// Deletes all versions of the source of a move. Returns the names of its parts that were not moved.
-    async fn delete_source(&self) -> Result<Vec<&'static str>, Failed> {
-        let Some(delete) = &self.delete else { return Ok(Vec::new()) };
+    /// Deletes all versions of the source of a move, after the copy that has the result `done`.
+    async fn delete_source(&self, mut done: OperationResult) -> Result<OperationResult, Failed> {
+        let Some(delete) = &self.delete else { return Ok(done) };
         let deleted = async {
             // Only a source in KV version 1 is moved without its metadata.
-            let Some(metadata) = &self.metadata else { return self.remove_entry(delete).await.map(|_| Vec::new()) };
+            let Some(metadata) = &self.metadata else {
+                return self.remove_entry(delete).await.map(|deleted| (deleted, Vec::new()));
+            };
             let history = SecretStore::history(metadata).await?;
             let missing = history.not_moved(&self.write)?;
             if delete.mount().is_local() {
-                return run::change(delete, None).await.map(|_| missing);
+                return run::change(delete, &self.deletion, None).await.map(|deleted| (deleted, missing));
             }
             let change = Change::DeleteVersions(history.undeleted.into_iter().map(signed).collect());
-            run::change(&record_failure(delete, delete.reauthorize(change)).await?, None).await.map(|_| missing)
+            let delete = record_failure(delete, delete.reauthorize(change)).await?;
+            run::change(&delete, &self.deletion, None).await.map(|deleted| (deleted, missing))
         };
-        deleted.await.map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })
+
+        let (deleted, missing) = deleted.await.map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })?;
+        add_findings(&mut done, deleted.keys);
+        Ok(with_warning(done, &missing))
     }
 
     /// Removes a KV version 1 source that was copied before. That cannot be undone, so the same command compares the two
@@ -341,8 +398,7 @@ impl<'a> AuthorizedCopy<'a> {
             {
                 return Err(Fault::CasMismatch.into());
             }
-            SecretStore::apply(draft, delete)?;
-            Ok(OperationResult::done())
+            run::apply(draft, delete, &self.deletion)
         };
         write_audited(delete.worker(), delete.audit(), None, remove).await
     }

@@ -7,6 +7,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_cedar::Action;
@@ -21,17 +22,17 @@ use keyward_core::request::input::{signed, whole_value};
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::keys::to_secret;
 use keyward_kv::to_stored;
-use keyward_model::SecretUri;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::escaped;
+use keyward_model::{SecretBytes, SecretUri};
 use keyward_rotation::{Scope, Start};
-use keyward_secrets::store::{ReadNames, SecretStore, is_kv1};
+use keyward_secrets::store::{Arrival, Intent, Judge, ReadNames, Rehearsal, SecretStore, Stance, is_kv1};
 
 use super::edit::AuthorizedEdit;
 use super::erase::AuthorizedErase;
 use super::history::AuthorizedDiff;
 use super::input::edit::{Edit, SecretName, Whole};
-use super::input::{Copy, Erase, Operation};
+use super::input::{Batch, Copy, Erase, Operation};
 
 /// The audit contexts of one operation, one per action on a secret.
 pub(super) struct Records {
@@ -45,7 +46,7 @@ pub(super) enum Authorized<'a> {
     /// `read_metadata`.
     Metadata(Authorization<'a, ReadMetadata>),
     /// A change to one secret.
-    Change(Authorization<'a, Change>),
+    Change(Authorization<'a, Change>, Stance),
     /// `edit`.
     Edit(Box<AuthorizedEdit<'a>>),
     /// `history`, of one variable or of all.
@@ -76,6 +77,10 @@ pub(super) struct AuthorizedCopy<'a> {
     pub(super) delete: Option<Authorization<'a, Change>>,
     /// Reads the destination, if the caller may, to detect an existing copy.
     pub(super) compare: Option<Authorization<'a, Read>>,
+    /// Judges the write.
+    pub(super) judge: Rc<Judge>,
+    /// The stance of the deletion.
+    pub(super) deletion: Stance,
 }
 
 impl Records {
@@ -94,6 +99,11 @@ impl Records {
 }
 
 impl Authorized<'_> {
+    /// Whether the operation changes a secret.
+    pub(super) fn is_change(&self) -> bool {
+        !matches!(self, Self::Metadata(_) | Self::History(..) | Self::Names(_) | Self::Diff(_))
+    }
+
     /// Whether this server stores all secrets of the operation.
     pub(super) fn is_local(&self) -> bool {
         match self {
@@ -102,7 +112,7 @@ impl Authorized<'_> {
             Self::Diff(diff) => diff.secrets.iter().all(|secret| secret.mount().is_local()),
             Self::Erase(erase) => erase.destroy.mount().is_local(),
             Self::Edit(edit) => edit.is_local(),
-            Self::Change(change) => change.mount().is_local(),
+            Self::Change(change, _) => change.mount().is_local(),
             Self::Rotate(start) => start.scope().mount.is_local(),
             Self::Copy(copy) => copy.read.mount().is_local() && copy.write.mount().is_local(),
         }
@@ -117,20 +127,20 @@ const PRECHECK_BYTES_MAX: usize = 4 << 20;
 pub(super) struct BatchAuthorizer<'c, 'a> {
     context: &'c Context<'a>,
     authorizer: Authorizer<'a>,
-    purpose: Option<&'a str>,
+    batch: &'a Batch,
     prechecked_bytes: Cell<usize>,
 }
 
 impl<'c, 'a> BatchAuthorizer<'c, 'a> {
-    /// Creates the authorizer for a batch with the given purpose.
+    /// Creates the authorizer for a batch.
     ///
     /// # Errors
     /// The request has no token.
-    pub(super) fn new(context: &'c Context<'a>, purpose: Option<&'a str>) -> Result<Self, Refusal> {
+    pub(super) fn new(context: &'c Context<'a>, batch: &'a Batch) -> Result<Self, Refusal> {
         Ok(Self {
             context,
-            authorizer: context.authorizer()?.with_purpose(purpose),
-            purpose,
+            authorizer: context.authorizer()?.with_purpose(batch.purpose.as_deref()),
+            batch,
             prechecked_bytes: Cell::new(0),
         })
     }
@@ -147,6 +157,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     ) -> Result<Authorized<'a>, Refusal> {
         let [audit_context, source, ..] = &records.actions;
         let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
+        let mut arrivals = BTreeMap::new();
         let (kind, uri, change) = match operation {
             Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
             Operation::Edit(edit) => {
@@ -190,15 +201,16 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             Operation::Rollback { uri, key, version } => {
                 let read = Read::new(VersionSelector::Number(*version), Reason::Copy);
                 let read = Self::check_versioned(self.authorize(EventKind::SecretPermit, uri, read, source).await?)?;
-                let value = match Box::pin(SecretStore::earlier_key(&read, key)).await {
+                let (value, needs) = match Box::pin(earlier_value(&read, key)).await {
                     Err(refusal) if refusal.is_denial() => return Err(self.reject(source, refusal).await),
                     Err(refusal) if refusal.problem() == Problem::SECRET_NOT_FOUND => {
                         let why = "the secret does not have that version, or does not exist";
                         return Err(Refusal::explained(Problem::SECRET_NOT_FOUND, why));
                     }
                     Err(refusal @ Refusal::Store(_)) => return Err(Refusal::Problem(refusal.problem())),
-                    value => value?,
+                    found => found?,
                 };
+                arrivals.insert(key.clone(), Arrival { source: None, key: key.clone(), needs });
                 (EventKind::VersionCreated, uri, Change::set_key(key.clone(), value, KeySource::Stored, None))
             }
             Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
@@ -213,11 +225,21 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             }
         };
 
-        let change = Self::check_versioned(self.authorize(kind, uri, change, audit_context).await?)?;
+        let mut change = self.authorize(kind, uri, change, audit_context).await?;
+        // In KV version 1, a dry run shows what the same change does on Vault's paths.
+        let is_unversioned = matches!(change.operation(), Change::Write { .. } | Change::DeleteCurrent);
+        if !(self.batch.is_dry_run && is_unversioned) {
+            change = Self::check_versioned(change)?;
+        }
         if !is_repeated {
             self.precheck(&change, SecretStore::check_existence(&change).await).await?;
         }
-        Ok(Authorized::Change(change))
+        let stance = self.judge(&change)?.of(Intent { arrivals, ..Intent::of_stated(change.operation()) });
+        Ok(Authorized::Change(change, stance))
+    }
+
+    fn judge(&self, change: &Authorization<'_, Change>) -> Result<Rc<Judge>, Refusal> {
+        Judge::new(change, self.batch.force.clone())
     }
 
     async fn edit(
@@ -245,16 +267,14 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
 
             let pointer = format!("#{}", escaped(&source.key));
             record.borrow_mut().set_secret(read.mount().references(&keys, read.path(), Some(&pointer)));
-            if edit.is_dry_run {
-                record.borrow_mut().set_names_only();
-            }
             reads.insert(name, read);
         }
 
         let removal = match edit.moved_in().next() {
             Some(source) => {
                 let change = Change::set_keys_later(edit.moved_in().map(|source| source.key.as_str()));
-                Some(self.authorize_named(EventKind::VersionCreated, &source.secret, change, removal).await?)
+                let removal = self.authorize_named(EventKind::VersionCreated, &source.secret, change, removal).await?;
+                Some((self.judge(&removal)?, removal))
             }
             None => None,
         };
@@ -265,7 +285,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
                 let read = Read::new(VersionSelector::Current, Reason::Copy);
                 let read = self.authorize_named(EventKind::SecretPermit, source, read, whole).await?;
                 // The values of an undo stay in their secret.
-                if edit.is_dry_run || matches!(kind, Whole::Undo) {
+                if matches!(kind, Whole::Undo) {
                     whole.borrow_mut().set_names_only();
                 }
                 Some(read)
@@ -273,15 +293,8 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             None => None,
         };
         let compare = if edit.existing.is_some() || whole.is_some() { self.comparison(&write, compare)? } else { None };
-
-        // A dry run shows only names, and its record must not look like a change.
-        if edit.is_dry_run {
-            let mut record = write.audit().borrow_mut();
-            record.kind = EventKind::SecretPermit;
-            record.action = Some(Action::Read.name());
-            record.set_names_only();
-        }
-        Ok(AuthorizedEdit { edit, caller: self.authorizer, write, reads, whole, compare, removal })
+        let judge = self.judge(&write)?;
+        Ok(AuthorizedEdit { edit, caller: self.authorizer, write, judge, reads, whole, compare, removal })
     }
 
     async fn names(
@@ -315,7 +328,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
 
         removal.borrow_mut().set(EventKind::VersionCreated, Action::Write.name(), "kv2");
         removal.borrow_mut().provider = destroy.mount().provider_name();
-        Ok(AuthorizedErase { erase, caller: self.authorizer, read, destroy, removal })
+        Ok(AuthorizedErase { erase, caller: self.authorizer, judge: self.judge(&destroy)?, read, destroy, removal })
     }
 
     /// The read by which the values of a secret are compared, if the caller may make it.
@@ -375,7 +388,12 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             self.precheck(&write, SecretStore::check_existence(&write).await).await?;
         }
 
-        let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
+        let judge = self.judge(&write)?;
+        let deletion = match &delete {
+            Some(delete) => self.judge(delete)?.of(Intent::of_move(delete, &write)?),
+            None => Stance::Unjudged,
+        };
+        let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare, judge, deletion };
         self.precheck_value(&authorized, &authorized.read).await?;
         self.precheck_history(&authorized).await?;
         Ok(authorized)
@@ -534,8 +552,10 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         let worker = self.context.worker;
         if context.audit().borrow().denial.is_none() {
             let question = audit_context.borrow().denied_access.clone();
-            let question =
-                question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
+            let question = question.map(|question| AccessRequest {
+                purpose: self.batch.purpose.as_deref(),
+                ..AccessRequest::clone(&question)
+            });
             let action = audit_context.borrow().action;
             let refused = worker.cache_denial(self.authorizer.session(), context.request, action, question.as_ref());
             context.update_audit(|audit_context| audit_context.denial = Some(refused));
@@ -544,6 +564,12 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
         recorded.await.err().unwrap_or(refusal)
     }
+}
+
+/// The value of `key` in the version of `read`, and the variables there to which it refers.
+async fn earlier_value(read: &Authorization<'_, Read>, key: &str) -> Result<(SecretBytes, Vec<String>), Refusal> {
+    let version = Rehearsal::default().open(read, true).await?;
+    Ok((version.value(key)?, version.needs(read, key).await?))
 }
 
 /// Why a copy from or to KV version 1 is not possible as it was asked for.

@@ -4,30 +4,29 @@
 //! present value and the sources, and authorizes the resulting writes. A write that depends on the present value
 //! carries the version that was read, and its failed check-and-set makes `run` plan again.
 
+mod wanted;
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
+use std::rc::Rc;
 
 use keyward_api::bulk::{OperationResult, Stage};
+use keyward_api::outcome::Outcome;
 use keyward_api::variables::Existing;
 use keyward_core::audit::record::AuditContext;
-use keyward_core::authorization::secret::{
-    Authorization, Authorizer, Change, KeyEdit, KeySource, Read, VersionSelector,
-};
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::authorization::secret::{Authorization, Authorizer, Change, Read};
+use keyward_core::error::Refusal;
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::runtime::state::NodeState;
-use keyward_kv::keys::{as_json, each_member, json_string, to_secret};
-use keyward_model::SecretBytes;
-use keyward_model::text::printable;
-use keyward_rotation::generator;
-use keyward_secrets::store::credentials::Classifier;
-use keyward_secrets::store::{EditBase, SecretStore, WantedKey, is_kv1};
+use keyward_model::text::quoted;
+use keyward_secrets::store::{Decision, EditBase, Intent, Judge, Rehearsal, SecretStore, Stance, is_kv1};
 use keyward_state::Draft;
 
+use self::wanted::{Wanted, removed};
 use super::budget::Budget;
 use super::copy::{is_cas_mismatch, record_failure};
-use super::input::edit::{Edit, Source, Verb, Whole};
-use super::run::{self, Failed, write_audited};
+use super::input::edit::{Edit, Verb};
+use super::run::{self, Failed, add_findings, write_audited};
 
 /// How often an edit is decided again because somebody else has written first.
 const RETRIES_MAX: usize = 20;
@@ -35,8 +34,14 @@ const RETRIES_MAX: usize = 20;
 /// The number of locks for secrets of KV version 1. Secrets that share one only wait longer.
 const TURNS: usize = 32;
 
-/// The changes of an edit by name, with their values.
-type Wanted = BTreeMap<String, WantedKey>;
+/// The reason for a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// It is tried out. Its reads are neither counted nor audited.
+    Rehearsal,
+    /// It is written.
+    Real,
+}
 
 /// The locks for secrets of KV version 1.
 #[derive(Default)]
@@ -61,6 +66,8 @@ pub(super) struct AuthorizedEdit<'a> {
     pub(super) caller: Authorizer<'a>,
     /// Writes the edited secret.
     pub(super) write: Authorization<'a, Change>,
+    /// Judges that write.
+    pub(super) judge: Rc<Judge>,
     /// Read the sources, by the names of the variables that get their values.
     pub(super) reads: BTreeMap<&'a str, Authorization<'a, Read>>,
     /// Reads the source of an edit that names no variables.
@@ -68,13 +75,13 @@ pub(super) struct AuthorizedEdit<'a> {
     /// Compares given values with the present ones, if the edit asks for that and the caller may read them.
     pub(super) compare: Option<Authorization<'a, Read>>,
     /// Removes the variables that are moved from another secret.
-    pub(super) removal: Option<Authorization<'a, Change>>,
+    pub(super) removal: Option<(Rc<Judge>, Authorization<'a, Change>)>,
 }
 
 /// The writes of an edit, with their values.
 pub(super) struct Plan<'a> {
-    write: Option<Authorization<'a, Change>>,
-    removal: Option<Authorization<'a, Change>>,
+    write: Option<(Authorization<'a, Change>, Stance)>,
+    removal: Option<(Authorization<'a, Change>, Stance)>,
     /// The secrets as they were read: the edited one, and that of the removal.
     bases: (EditBase, Option<EditBase>),
     result: OperationResult,
@@ -83,13 +90,35 @@ pub(super) struct Plan<'a> {
 impl<'a> AuthorizedEdit<'a> {
     /// Whether this server stores the secrets that it changes.
     pub(super) fn is_local(&self) -> bool {
-        self.write.mount().is_local() && self.removal.as_ref().is_none_or(|removal| removal.mount().is_local())
+        self.write.mount().is_local() && self.removal.as_ref().is_none_or(|(_, removal)| removal.mount().is_local())
     }
 
     /// The audit contexts of its writes.
     pub(super) fn audit_contexts(&self) -> Vec<AuditContext> {
-        let removal = if self.edit.is_dry_run { None } else { self.removal.as_ref() };
+        let removal = self.removal.as_ref().map(|(_, removal)| removal);
         std::iter::once(&self.write).chain(removal).map(|write| write.audit().borrow().clone()).collect()
+    }
+
+    /// Tries the edit out.
+    ///
+    /// # Errors
+    /// As [`AuthorizedEdit::plan`].
+    pub(super) async fn rehearse(
+        &self,
+        rehearsal: &mut Rehearsal,
+        budget: &Budget,
+    ) -> Result<OperationResult, Refusal> {
+        let Plan { write, removal, bases, mut result } =
+            Box::pin(self.plan_in(rehearsal, budget, Mode::Rehearsal)).await?;
+        if let Some((write, stance)) = &write {
+            let verdict = Box::pin(rehearsal.change(write, write.operation(), stance)).await?;
+            add_write(&mut result, super::rehearse::result(verdict));
+        }
+        if let Some((removal, stance)) = &removal {
+            let verdict = Box::pin(rehearsal.change(removal, removal.operation(), stance)).await?;
+            add_findings(&mut result, Some(verdict.outcome));
+        }
+        Ok(OperationResult { version: Some(bases.0.version).into(), ..result })
     }
 
     /// Makes the edit and writes the audit records.
@@ -108,7 +137,8 @@ impl<'a> AuthorizedEdit<'a> {
         let mut retries = 0;
         loop {
             let plan = budget.lend(Box::pin(self.plan(budget))).await;
-            let done = if self.is_local() { self.commit(&plan, fingerprint).await } else { self.send(plan).await };
+            let done =
+                if self.is_local() { self.commit(&plan, fingerprint).await } else { Box::pin(self.send(plan)).await };
 
             let is_overtaken = |failed: &Failed| failed.stage.is_none() && is_cas_mismatch(&failed.refusal);
             if self.edit.expected.is_some() || retries == RETRIES_MAX || !done.as_ref().is_err_and(is_overtaken) {
@@ -123,145 +153,77 @@ impl<'a> AuthorizedEdit<'a> {
     /// # Errors
     /// A source has no value, a guard refuses, or the secret is not as the edit expects.
     pub(super) async fn plan(&self, budget: &Budget) -> Result<Plan<'a>, Refusal> {
+        Box::pin(self.plan_in(&mut Rehearsal::default(), budget, Mode::Real)).await
+    }
+
+    async fn plan_in(&self, secrets: &mut Rehearsal, budget: &Budget, mode: Mode) -> Result<Plan<'a>, Refusal> {
         // These come first, so that their versions guard the values that are read afterwards.
         budget.charge(0)?;
         let replaces = |name: &str| self.edit.replaces(name);
-        let mut base = SecretStore::edit_base(&self.write, self.edit.recreates, &replaces).await?;
+        let mut base = secrets.edit_base(&self.write, self.edit.recreates, &replaces).await?;
         let source = match &self.removal {
-            Some(removal) => Some(SecretStore::edit_base(removal, false, &|_| false).await?),
+            Some((_, removal)) => Some(secrets.edit_base(removal, false, &|_| false).await?),
             None => None,
         };
         budget.charge(base.size() + source.as_ref().map_or(0, EditBase::size))?;
-        if let Some(compare) = &self.compare {
-            base.compare_given(compare).await?;
+        if let Some(compare) = self.compare.as_ref().filter(|compare| base.compare_given(compare)) {
+            mode.record(compare, Ok(())).await?;
         }
 
-        let mut result = OperationResult::done();
-        let wanted = match self.edit.whole.as_ref().zip(self.whole.as_ref()) {
-            Some((Whole::Copy(_), read)) => Box::pin(self.copied(read, budget)).await?,
-            Some((Whole::Undo, read)) => Box::pin(undone(read, &mut result.restored, budget)).await?,
-            None => self.wanted(&mut result.restored, budget).await?,
-        };
-        let (write, keys) = self.caller.consult(|| base.decide(&self.write, &wanted, self.edit.expected)).await?;
+        let Wanted { mut keys, restored, mut intent } = Box::pin(Wanted::of(self, secrets, budget, mode)).await?;
+        if self.edit.is_exact {
+            for name in self.caller.consult(|| base.names(&self.write)).await? {
+                keys.entry(name).or_insert_with(removed);
+            }
+        }
+        if intent.keeps_version {
+            base.write_equal();
+        }
 
-        let moved: BTreeMap<_, _> = self.edit.moved_in().map(|source| (source.key.clone(), removed())).collect();
-        let removal = match self.removal.as_ref().zip(source.as_ref()) {
-            Some((removal, base)) => self.caller.consult(|| base.decide(removal, &moved, None)).await?.0,
-            None => None,
-        };
-
-        // A record without this list may concern any variable.
+        // An exact edit must not miss a variable that another write adds.
+        let expected = self.edit.expected.or(self.edit.is_exact.then_some(base.version));
+        let Decision { write, written, left_out } =
+            self.caller.consult(|| base.decide(&self.write, &keys, expected)).await?;
         if write.is_none() {
-            self.write.audit().borrow_mut().details.get_or_insert_default().variable_refs = Some(Vec::new());
+            SecretStore::audit_no_variables(&self.write);
         }
 
-        result.keys = Some(keys);
-        result.unchanged = write.is_none();
-        if self.edit.is_dry_run {
-            result.version = Some(base.version).into();
-            return Ok(Plan { write: None, removal: None, bases: (base, source), result });
+        intent.edited = Some(written);
+        intent.unnamed =
+            keys.into_iter().filter(|(_, key)| key.existing == Existing::Confirm).map(|(name, _)| name).collect();
+        intent.moved = self.moved(true);
+        let result =
+            OperationResult { keys: Some(left_out), restored, unchanged: write.is_none(), ..OperationResult::done() };
+        let write = write.map(|write| (write, self.judge.of(intent)));
+
+        let mut removal = None;
+        if let Some(((judge, authorization), base)) = self.removal.as_ref().zip(source.as_ref()) {
+            let keys: BTreeMap<_, _> = self.edit.moved_in().map(|source| (source.key.clone(), removed())).collect();
+            let Decision { write, written, .. } =
+                self.caller.consult(|| base.decide(authorization, &keys, None)).await?;
+            let intent = Intent { edited: Some(written), moved: self.moved(false), ..Intent::default() };
+            removal = write.map(|write| (write, judge.of(intent)));
         }
         Ok(Plan { write, removal, bases: (base, source), result })
     }
 
-    /// The change of each variable. `restored` gets the version that each undo goes back to.
-    async fn wanted(&self, restored: &mut BTreeMap<String, u64>, budget: &Budget) -> Result<Wanted, Refusal> {
-        let mut wanted: BTreeMap<_, _> = self.edit.renamed().map(|source| (source.key.clone(), removed())).collect();
-        let mut uses = BTreeMap::<_, usize>::new();
-        for (_, source) in self.edit.sources() {
-            *uses.entry((&source.secret.path, &source.key)).or_default() += 1;
-        }
-
+    /// The variables that are moved out of the edited secret, or else out of the other one, each with the safe way.
+    fn moved(&self, is_same_secret: bool) -> BTreeMap<String, String> {
+        let mut moved = BTreeMap::new();
         for (name, variable) in &self.edit.variables {
-            let (value, source) = match &variable.verb {
-                Verb::Set(value) => (Some(to_secret(crate::raw(value))), KeySource::Given),
-                Verb::Remove => (None, KeySource::Given),
-                Verb::Generate(kind) => {
-                    let text = generator::generate(self.write.worker(), kind)?;
-                    (Some(json_string(text.expose())), KeySource::Generated)
-                }
-                Verb::Copy(from) | Verb::Move(from) => {
-                    let read = self.read_of(name)?;
-                    let value = read.record(self.take(read, name, from).await).await?;
-                    // The first copy of a value tells whether all of them fit.
-                    let count = uses.remove(&(&from.secret.path, &from.key)).unwrap_or_default();
-                    budget.lend(async { budget.charge(count * value.expose().len()) }).await?;
-                    (Some(value), if from.is_same_secret { KeySource::Stored } else { KeySource::Copied })
-                }
-                Verb::Undo(_) => {
-                    let read = self.read_of(name)?;
-                    let (version, value) = read.record(Box::pin(SecretStore::previous_key(read, name)).await).await?;
-                    restored.insert(name.clone(), version);
-                    (Some(value), KeySource::Undone)
-                }
-            };
-            budget.charge(value.as_ref().map_or(0, |value| value.expose().len()))?;
-
-            // The name of a renamed variable is free for another one.
-            let existing = if wanted.contains_key(name) { Existing::Replace } else { variable.existing };
-            wanted.insert(name.clone(), WantedKey { edit: KeyEdit { value, source }, existing });
-        }
-        Ok(wanted)
-    }
-
-    /// All variables of the secret of `read`.
-    async fn copied(&self, read: &Authorization<'_, Read>, budget: &Budget) -> Result<Wanted, Refusal> {
-        let take = async {
-            SecretStore::check_classes(read, &self.write)?;
-            if self.edit.is_dry_run { SecretStore::read_any(read).await } else { SecretStore::take(read).await }
-        };
-        let found = read.record(take.await).await.map_err(|refusal| match refusal.problem() {
-            problem @ Problem::SECRET_NOT_FOUND => Refusal::explained(problem, "the source does not exist"),
-            problem @ Problem::SECRET_VERSION_DELETED => Refusal::explained(problem, "the source is deleted"),
-            _ => refusal,
-        })?;
-        budget.charge(found.data.expose().len())?;
-
-        let existing = self.edit.existing.unwrap_or(Existing::Refuse);
-        let wanted = each_member(found.data.expose()).map(|(name, value)| {
-            let edit = KeyEdit { value: Some(to_secret(value)), source: KeySource::Copied };
-            (name.into_owned(), WantedKey { edit, existing })
-        });
-        let wanted: Wanted = wanted.collect();
-        if wanted.is_empty() {
-            return Err(Refusal::explained(Problem::SECRET_KEY_NOT_FOUND, "the source has no variables"));
-        }
-        Ok(wanted)
-    }
-
-    fn read_of(&self, name: &str) -> Result<&Authorization<'a, Read>, Refusal> {
-        self.reads.get(name).ok_or_else(|| Refusal::internal("the source of a variable was not authorized"))
-    }
-
-    /// The value for the variable `name`. It counts as read only if it leaves its secret, or if it is a credential
-    /// that `name` turns into a setting: a later read of a setting exposes nothing.
-    async fn take(&self, read: &Authorization<'_, Read>, name: &str, from: &Source) -> Result<SecretBytes, Refusal> {
-        SecretStore::check_classes(read, &self.write)?;
-
-        let is_pinned = matches!(read.operation().version, VersionSelector::Number(_));
-        let value = if from.is_same_secret && from.key == name && is_pinned {
-            Box::pin(SecretStore::earlier_key(read, name)).await
-        } else if from.is_same_secret || self.edit.is_dry_run {
-            Box::pin(SecretStore::read_any(read)).await.map(|found| found.data)
-        } else {
-            Box::pin(SecretStore::take(read)).await.map(|found| found.data)
-        };
-
-        let value = value.map_err(|refusal| match refusal.problem() {
-            problem @ (Problem::SECRET_NOT_FOUND | Problem::SECRET_KEY_NOT_FOUND) => {
-                Refusal::Described(problem, format!("the source has no variable {}", printable(&from.key)).into())
-            }
-            _ => refusal,
-        })?;
-
-        if from.is_same_secret && from.key != name && !self.edit.is_dry_run {
-            let classifier = Classifier::load(read.worker())?;
-            let json = as_json(value.expose());
-            if classifier.is_credential(&from.key, json) && !classifier.is_credential(name, json) {
-                Box::pin(SecretStore::take(read)).await?;
+            if let Verb::Move(source) = &variable.verb
+                && source.is_same_secret == is_same_secret
+            {
+                let from = quoted(&format!("{}#{}", source.secret.path, source.key));
+                let to = quoted(&format!("{}#{name}", self.edit.secret.path));
+                let flag = if variable.existing == Existing::Replace { " -overwrite" } else { "" };
+                let remedy = format!(
+                    "use `keyward kv copy{flag} {from} {to}`, give them the new name, and then `keyward unset`"
+                );
+                moved.insert(source.key.clone(), remedy);
             }
         }
-        Ok(value)
+        moved
     }
 
     /// Writes local secrets in one command. A failed plan is reported from there, since the request may be a repeated one.
@@ -273,7 +235,7 @@ impl<'a> AuthorizedEdit<'a> {
         let apply = |draft: &mut Draft<'_>| {
             let plan = plan.as_ref().map_err(Refusal::clone)?;
             let result = plan.apply_to_draft(draft)?;
-            if let Some(removal) = &plan.removal {
+            if let Some((removal, _)) = &plan.removal {
                 let record = removal.audit().borrow().clone();
                 self.write.audit().borrow_mut().add_record(record);
             }
@@ -286,18 +248,13 @@ impl<'a> AuthorizedEdit<'a> {
     async fn send(&self, plan: Result<Plan<'_>, Refusal>) -> Result<OperationResult, Failed> {
         let Plan { write, removal, mut result, .. } = record_failure(&self.write, plan).await?;
         match &write {
-            Some(write) => {
-                let sent = Box::pin(run::change(write, None)).await?;
-                result.version = sent.version;
-                result.warnings.extend(sent.warnings);
-            }
+            Some((write, stance)) => add_write(&mut result, Box::pin(run::change(write, stance, None)).await?),
             None => self.write.record(Ok(())).await?,
         }
 
-        if let Some(removal) = &removal {
-            Box::pin(run::change(removal, None))
-                .await
-                .map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })?;
+        if let Some((removal, stance)) = &removal {
+            let sent = Box::pin(run::change(removal, stance, None)).await;
+            add_findings(&mut result, sent.map_err(|refusal| Failed { refusal, stage: Some(Stage::Copied) })?.keys);
         }
         Ok(result)
     }
@@ -311,32 +268,38 @@ impl Plan<'_> {
     pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
         let mut result = self.result.clone();
         let (base, source) = &self.bases;
-        if let Some(write) = &self.write {
+        if let Some((write, stance)) = &self.write {
             base.ensure_unchanged(draft, write)?;
-            result.version = run::apply(draft, write)?.version;
+            add_write(&mut result, run::apply(draft, write, stance)?);
         }
-        if let Some((removal, base)) = self.removal.as_ref().zip(source.as_ref()) {
+        if let Some(((removal, stance), base)) = self.removal.as_ref().zip(source.as_ref()) {
             base.ensure_unchanged(draft, removal)?;
-            run::apply(draft, removal)?;
+            add_findings(&mut result, run::apply(draft, removal, stance)?.keys);
         }
         Ok(result)
     }
 }
 
-/// The changes that take back the last one. `restored` gets the version that they go back to.
-async fn undone(
-    read: &Authorization<'_, Read>,
-    restored: &mut BTreeMap<String, u64>,
-    budget: &Budget,
-) -> Result<Wanted, Refusal> {
-    let (version, states) = read.record(Box::pin(SecretStore::previous_keys(read)).await).await?;
-    budget.charge(states.values().flatten().map(|value| value.expose().len()).sum())?;
-    restored.extend(states.keys().map(|name| (name.clone(), version)));
-
-    let wanted = |value| WantedKey { edit: KeyEdit { value, source: KeySource::Undone }, existing: Existing::Replace };
-    Ok(states.into_iter().map(|(name, value)| (name, wanted(value))).collect())
+impl Mode {
+    /// Audits a read of a plan that is written.
+    async fn record<T>(self, read: &Authorization<'_, Read>, outcome: Result<T, Refusal>) -> Result<T, Refusal> {
+        if self == Self::Real { read.record(outcome).await } else { outcome }
+    }
 }
 
-fn removed() -> WantedKey {
-    WantedKey { edit: KeyEdit { value: None, source: KeySource::Given }, existing: Existing::Replace }
+/// Adds the result of the write to that of its plan, which has the variables that were left out.
+fn add_write(result: &mut OperationResult, write: OperationResult) {
+    let Outcome { unchanged, kept, absent, .. } = result.keys.take().unwrap_or_default();
+    let mut outcome = Outcome { kept, ..write.keys.unwrap_or_default() };
+    for (names, left_out) in [(&mut outcome.unchanged, unchanged), (&mut outcome.absent, absent)] {
+        names.extend(left_out);
+        names.sort_unstable();
+    }
+
+    result.keys = Some(outcome);
+    result.unchanged = write.unchanged;
+    result.warnings.extend(write.warnings);
+    if !write.unchanged {
+        result.version = write.version;
+    }
 }

@@ -3,20 +3,21 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use keyward_api::bulk::OperationResult;
+use keyward_api::variables::Erasure;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Authorizer, Change, KeyEdit, KeySource, Read};
 use keyward_core::error::Refusal;
 use keyward_core::request::input::signed;
 use keyward_core::runtime::idempotency::RequestFingerprint;
-use keyward_model::text::listed;
-use keyward_secrets::store::{ErasurePlan, Harm, SecretStore};
+use keyward_secrets::store::{ErasurePlan, Intent, Judge, Rehearsal, Stance};
 use keyward_state::Draft;
 
 use super::copy::record_failure;
 use super::input::Erase;
-use super::run::{self, write_audited};
+use super::run::{self, add_findings, write_audited};
 
 /// The authorizations for an `erase`. The versions are authorized once they are known.
 pub(super) struct AuthorizedErase<'a> {
@@ -24,6 +25,8 @@ pub(super) struct AuthorizedErase<'a> {
     pub(super) erase: &'a Erase,
     /// The caller.
     pub(super) caller: Authorizer<'a>,
+    /// Judges both changes.
+    pub(super) judge: Rc<Judge>,
     /// Compares the versions.
     pub(super) read: Authorization<'a, Read>,
     /// Destroys them.
@@ -32,58 +35,54 @@ pub(super) struct AuthorizedErase<'a> {
     pub(super) removal: &'a RefCell<AuditContext>,
 }
 
-impl<'a> AuthorizedErase<'a> {
-    /// Notes what would go or stay that the request does not name.
-    pub(super) async fn examine(&self, harm: &mut Harm) -> Result<(), Refusal> {
-        let key = listed([self.erase.key.clone()]);
-        let planned = Box::pin(SecretStore::plan_erasure(&self.read, &self.erase.key)).await;
-        let ErasurePlan { mut erasure, replaced_in, .. } = self.read.record(planned).await?;
+/// The changes of an erasure.
+struct Steps<'a> {
+    erasure: Erasure,
+    removal: Option<(Authorization<'a, Change>, Stance)>,
+    destroy: (Authorization<'a, Change>, Stance),
+}
 
-        if erasure.removed && self.erase.version.is_some() {
-            harm.note(format!("{key} still has that value, and would be removed: first set a new one"));
+impl<'a> AuthorizedErase<'a> {
+    /// Tries the erasure out.
+    ///
+    /// # Errors
+    /// See [`Rehearsal::plan_erasure`]; a write is denied or would fail.
+    pub(super) async fn rehearse(&self, rehearsal: &mut Rehearsal) -> Result<OperationResult, Refusal> {
+        let plan = Box::pin(rehearsal.plan_erasure(&self.read, &self.erase.key)).await?;
+        let Steps { erasure, removal, destroy: (destroy, stance) } = Box::pin(self.authorize(plan)).await?;
+
+        let mut result = OperationResult { erasure: Some(erasure), ..OperationResult::done() };
+        if let Some((removal, stance)) = &removal {
+            result.keys = Some(Box::pin(rehearsal.change(removal, removal.operation(), stance)).await?.outcome);
         }
-        // Whoever has just undone a mistake means that one, and would lose the right value instead.
-        if let Some(other) = replaced_in.filter(|_| self.erase.version.is_none()) {
-            harm.note(format!(
-                "{key} went back to its present value, which would go: to erase the value that was taken back, \
-                 give `-version={other}`"
-            ));
-        }
-        if !erasure.copies.is_empty() {
-            harm.note(format!("{} would keep the value of {key}: first change that", listed(erasure.copies)));
-        }
-        // Nobody has chosen that version, and after an undo it is always the mistake.
-        erasure.aliases.retain(|alias| alias != "previous");
-        if !erasure.aliases.is_empty() {
-            let aliases = listed(erasure.aliases);
-            harm.note(format!("the version of the alias {aliases} would go: first move it with `keyward alias set`"));
-        }
-        if !erasure.lost.is_empty() {
-            harm.note(format!("earlier values of {} would go too; the present ones stay", listed(erasure.lost)));
-        }
-        Ok(())
+        let destroyed = Box::pin(rehearsal.change(&destroy, destroy.operation(), &stance)).await?;
+        add_findings(&mut result, Some(destroyed.outcome));
+        Ok(result)
     }
 
     /// Erases the value, and writes the audit records.
     ///
     /// # Errors
-    /// See [`SecretStore::plan_erasure`]; a write is denied or fails.
+    /// See [`Rehearsal::plan_erasure`]; a write is denied or fails.
     pub(super) async fn run(&self, fingerprint: Option<&RequestFingerprint>) -> Result<OperationResult, Refusal> {
-        let planned = Box::pin(SecretStore::plan_erasure(&self.read, &self.erase.key)).await;
-        let ErasurePlan { erasure, current, .. } = self.read.record(planned).await?;
+        let planned = Box::pin(Rehearsal::default().plan_erasure(&self.read, &self.erase.key)).await;
+        let plan = self.read.record(planned).await?;
+        let steps = record_failure(&self.destroy, Box::pin(self.authorize(plan)).await).await?;
 
+        let result = Box::pin(steps.write(fingerprint)).await?;
+        Ok(OperationResult { erasure: Some(steps.erasure), ..result })
+    }
+
+    async fn authorize(&self, plan: ErasurePlan) -> Result<Steps<'a>, Refusal> {
+        let ErasurePlan { erasure, current, findings } = plan;
         let numbers = || Change::Destroy(erasure.versions.iter().copied().map(signed).collect());
-        let destroy = self.caller.consult(|| self.destroy.reauthorize(numbers())).await;
-        let destroy = record_failure(&self.destroy, destroy).await?;
+        let destroy = self.caller.consult(|| self.destroy.reauthorize(numbers())).await?;
         let removal =
-            self.caller.consult(|| erasure.removed.then(|| self.authorize_removal(current)).transpose()).await;
-        let removal = record_failure(&self.destroy, removal).await?;
+            self.caller.consult(|| erasure.removed.then(|| self.authorize_removal(current)).transpose()).await?;
 
-        let mut result = OperationResult::done();
-        if !self.erase.is_dry_run {
-            result.version = Box::pin(write(removal.as_ref(), &destroy, fingerprint)).await?.version;
-        }
-        Ok(OperationResult { erasure: Some(erasure), ..result })
+        let stance = |findings| self.judge.of(Intent { is_erasure: true, findings, ..Intent::default() });
+        let removal = removal.map(|removal| (removal, stance(Vec::new())));
+        Ok(Steps { erasure, removal, destroy: (destroy, stance(findings)) })
     }
 
     fn authorize_removal(&self, current: u64) -> Result<Authorization<'a, Change>, Refusal> {
@@ -93,24 +92,27 @@ impl<'a> AuthorizedErase<'a> {
     }
 }
 
-/// A local secret changes in one command. In another store, a request with a version finishes an interrupted one.
-async fn write(
-    removal: Option<&Authorization<'_, Change>>,
-    destroy: &Authorization<'_, Change>,
-    fingerprint: Option<&RequestFingerprint>,
-) -> Result<OperationResult, Refusal> {
-    let Some(removal) = removal else { return run::change(destroy, fingerprint).await };
-    if !destroy.mount().is_local() {
-        let result = Box::pin(run::change(removal, None)).await?;
-        return Box::pin(run::change(destroy, None)).await.map(|_| result);
-    }
+impl Steps<'_> {
+    /// A local secret changes in one command. In another store, a request with a version finishes an interrupted one.
+    async fn write(&self, fingerprint: Option<&RequestFingerprint>) -> Result<OperationResult, Refusal> {
+        let (destroy, destroying) = &self.destroy;
+        let Some((removal, removing)) = &self.removal else {
+            return Box::pin(run::change(destroy, destroying, fingerprint)).await;
+        };
+        if !destroy.mount().is_local() {
+            let mut result = Box::pin(run::change(removal, removing, None)).await?;
+            let destroyed = Box::pin(run::change(destroy, destroying, None)).await?;
+            add_findings(&mut result, destroyed.keys);
+            return Ok(result);
+        }
 
-    let apply = |draft: &mut Draft<'_>| {
-        let result = run::apply(draft, removal)?;
-        run::apply(draft, destroy)?;
-        let record = removal.audit().borrow().clone();
-        destroy.audit().borrow_mut().add_record(record);
-        Ok(result)
-    };
-    write_audited(destroy.worker(), destroy.audit(), fingerprint, apply).await
+        let apply = |draft: &mut Draft<'_>| {
+            let mut result = run::apply(draft, removal, removing)?;
+            add_findings(&mut result, run::apply(draft, destroy, destroying)?.keys);
+            let record = removal.audit().borrow().clone();
+            destroy.audit().borrow_mut().add_record(record);
+            Ok(result)
+        };
+        write_audited(destroy.worker(), destroy.audit(), fingerprint, apply).await
+    }
 }

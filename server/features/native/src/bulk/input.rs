@@ -3,6 +3,7 @@
 pub(super) mod edit;
 
 use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest, BulkSet};
+use keyward_api::outcome::Accepted;
 use keyward_api::rotations::StartRequest;
 use keyward_api::variables::BulkErase;
 use keyward_api::{Null, Nullable, SecretJson};
@@ -35,8 +36,10 @@ pub(super) struct Batch {
     pub(super) continue_on_error: bool,
     /// Whether to apply all operations or none.
     pub(super) atomic: bool,
-    /// Whether harm is accepted.
-    pub(super) force: bool,
+    /// The harm that is accepted.
+    pub(super) force: Accepted,
+    /// Whether no operation changes anything.
+    pub(super) is_dry_run: bool,
     /// The declared purpose.
     pub(super) purpose: Option<String>,
 }
@@ -108,7 +111,7 @@ impl Batch {
     /// The body is invalid. Errors in operations are reported by index.
     pub(super) fn read(body: Option<&Object<'_>>) -> Result<Self, Refusal> {
         const MESSAGE: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
-        let BulkRequest::<IgnoredAny> { operations: unread, continue_on_error, atomic, force, purpose } =
+        let BulkRequest::<IgnoredAny> { operations: unread, continue_on_error, atomic, force, dry_run, purpose } =
             message(body, Null::Invalid)?;
         if !(1..=OPERATIONS_MAX).contains(&unread.len()) {
             return Err(invalid(MESSAGE));
@@ -136,7 +139,8 @@ impl Batch {
         if supplied.sum::<usize>() > SUPPLIED_VALUES_MAX {
             return Err(invalid("a request generates, copies, moves or undoes at most 1000 variables"));
         }
-        Ok(Self { operations, continue_on_error, atomic, force, purpose: purpose.map(check_purpose).transpose()? })
+        let purpose = purpose.map(check_purpose).transpose()?;
+        Ok(Self { operations, continue_on_error, atomic, force, is_dry_run: dry_run, purpose })
     }
 }
 
@@ -182,6 +186,15 @@ impl Operation {
     /// Whether it is one of the operations on the variables of a secret.
     pub(super) fn is_about_variables(&self) -> bool {
         matches!(self, Self::Edit(_) | Self::History { .. } | Self::Names(_) | Self::Diff(_) | Self::Erase(_))
+    }
+
+    /// Whether it asks by itself that nothing be written.
+    pub(super) fn is_dry_run(&self) -> bool {
+        match self {
+            Self::Edit(edit) => edit.is_dry_run,
+            Self::Erase(erase) => erase.is_dry_run,
+            _ => false,
+        }
     }
 
     /// Its parameters, if it is an `edit`.

@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 
 use keyward_api::bulk::{OperationResult, Stage};
+use keyward_api::outcome::Outcome;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventOutcome;
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{ChangeOutcome, SecretStore, Sent, Stance};
 use keyward_state::Draft;
 use serde_json::Value;
 
@@ -47,7 +48,7 @@ pub(super) async fn run_one(
             Ok(metadata.record(Box::pin(history::list(metadata, *key, budget)).await).await?)
         }
         Authorized::Rotate(start) => Ok(Box::pin(super::rotate::run(start, fingerprint)).await?),
-        Authorized::Change(authorization) => Ok(change(authorization, fingerprint).await?),
+        Authorized::Change(authorization, stance) => Ok(Box::pin(change(authorization, stance, fingerprint)).await?),
         Authorized::Metadata(authorization) => {
             let metadata = SecretStore::metadata(authorization).await.and_then(|metadata| {
                 budget.charge(metadata.raw_json.len())?;
@@ -61,17 +62,27 @@ pub(super) async fn run_one(
 /// Changes one secret in a local or external mount, and audits the change.
 pub(super) async fn change(
     authorization: &Authorization<'_, Change>,
+    stance: &Stance,
     fingerprint: Option<&RequestFingerprint>,
 ) -> Result<OperationResult, Refusal> {
     if authorization.mount().is_local() {
         return write_audited(authorization.worker(), authorization.audit(), fingerprint, |draft| {
-            apply(draft, authorization)
+            apply(draft, authorization, stance)
         })
         .await;
     }
 
-    let sent = SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?;
-    Ok(OperationResult { warnings: sent.warnings, ..success_result(sent.version) })
+    let Sent { answer, outcome, is_unchanged } = Box::pin(send(authorization, stance)).await?;
+    Ok(OperationResult { warnings: answer.warnings, ..success_result(answer.version, outcome, is_unchanged) })
+}
+
+/// Changes one secret in an external store, and audits the change.
+pub(super) async fn send(authorization: &Authorization<'_, Change>, stance: &Stance) -> Result<Sent, Refusal> {
+    match SecretStore::send(authorization, stance).await {
+        // Watchers hear only of changes.
+        Ok(sent) if sent.is_unchanged => authorization.record(Ok(sent)).await,
+        sent => SecretStore::record_sent(authorization, sent).await,
+    }
 }
 
 /// Runs a write with the given audit context. No-ops and failures are audited too.
@@ -121,7 +132,7 @@ pub(super) fn audit_outcome<T>(result: &Result<T, Refusal>) -> (EventOutcome, Op
 pub(super) fn apply_to_draft(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Result<OperationResult, Refusal> {
     match authorized {
         Authorized::Copy(copy) => copy.apply_to_draft(draft),
-        Authorized::Change(authorization) => apply(draft, authorization),
+        Authorized::Change(authorization, stance) => apply(draft, authorization, stance),
         Authorized::Rotate(_) | Authorized::Edit(_) => {
             Err(Refusal::internal("an operation was applied before it was prepared"))
         }
@@ -133,15 +144,27 @@ pub(super) fn apply_to_draft(draft: &mut Draft<'_>, authorized: &Authorized<'_>)
     }
 }
 
-/// Adds one change to the command being drafted.
+/// Adds one change to the command being drafted. If it changes nothing, the result has the current version.
 pub(super) fn apply(
     draft: &mut Draft<'_>,
     authorization: &Authorization<'_, Change>,
+    stance: &Stance,
 ) -> Result<OperationResult, Refusal> {
-    Ok(success_result(SecretStore::apply(draft, authorization)?.versions.pop()))
+    let ChangeOutcome { record, mut versions, outcome, is_unchanged } =
+        SecretStore::apply(draft, authorization, stance)?;
+    let current = record.filter(|_| is_unchanged).map(|record| record.current_number());
+    Ok(success_result(versions.pop().or(current), outcome, is_unchanged))
 }
 
-fn success_result(version: Option<u64>) -> OperationResult {
-    version
-        .map_or_else(OperationResult::done, |_| OperationResult { version: version.into(), ..OperationResult::done() })
+/// Adds the findings of a further change that belongs to the same operation.
+pub(super) fn add_findings(result: &mut OperationResult, further: Option<Outcome>) {
+    result.keys.get_or_insert_default().findings.extend(further.into_iter().flat_map(|outcome| outcome.findings));
+}
+
+fn success_result(version: Option<u64>, outcome: Option<Box<Outcome>>, unchanged: bool) -> OperationResult {
+    let mut result = OperationResult { keys: outcome.map(|outcome| *outcome), unchanged, ..OperationResult::done() };
+    if version.is_some() {
+        result.version = version.into();
+    }
+    result
 }

@@ -12,7 +12,7 @@ use keyward_core::request::input;
 use keyward_core::request::input::invalid;
 use keyward_kv::{Attributes, DESCRIPTION, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_model::Timestamp;
-use keyward_secrets::store::{ChangeError, ChangeOutcome, Harm, SecretStore};
+use keyward_secrets::store::{ChangeError, ChangeOutcome, SecretStore, Stance};
 use keyward_wire::response::ApiResponse;
 
 use super::call::NativeRequest;
@@ -35,19 +35,24 @@ pub(super) fn change_of(action: &Action) -> Option<Change> {
 /// Applies the change in one command. A no-op writes nothing.
 ///
 /// # Errors
-/// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
+/// The secret or version does not exist, a compare-and-swap fails, the version's status forbids the change, or it
+/// does harm that the request does not accept.
 pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
-    Harm::guard_promotion(context, &authorization)?;
+    // The route has read its body, so `force` is well-formed where there is one.
+    let force = context.params.body().and_then(|body| serde_json::from_str(body.get("force")?.text()).ok());
+    let stance = Stance::of_own_route(context, &authorization, force.unwrap_or_default()).await?;
 
-    let render = |ChangeOutcome { record, versions }| {
+    let render = |ChangeOutcome { record, versions, .. }| {
         let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
-        response(call, authorization.operation(), &record, versions.last().copied())
+        // A write that changes nothing has the current version as its result.
+        let version = versions.last().copied().unwrap_or(record.current_number());
+        response(call, authorization.operation(), &record, version)
             .ok_or_else(|| Refusal::internal("the changed version or alias is missing"))?
     };
 
     let apply = |draft: &mut keyward_state::Draft<'_>| {
-        SecretStore::apply(draft, &authorization).map_err(|error| match error {
+        SecretStore::apply(draft, &authorization, &stance).map_err(|error| match error {
             ChangeError::Missing => Refusal::Problem(Problem::SECRET_NOT_FOUND),
             ChangeError::Exists => Refusal::explained(Problem::CAS_MISMATCH, "a secret already exists at this path"),
             ChangeError::Kv(KvError::CasRequired) => {
@@ -72,7 +77,7 @@ fn response(
     call: &NativeRequest,
     change: &Change,
     record: &SecretRecord,
-    added: Option<u64>,
+    written: u64,
 ) -> Option<Result<ApiResponse, Refusal>> {
     let secret_id = record.id.to_uuid();
     Some(match change {
@@ -81,7 +86,7 @@ fn response(
             respond(&routes::CREATE_SECRET, &CreatedSecret { secret_id, uri, created: record.created.rfc3339_millis() })
         }
         Change::Write { status, .. } => {
-            let version = record.version(added?)?;
+            let version = record.version(written)?;
             let added = AddedVersion {
                 secret_id,
                 version: version.number,

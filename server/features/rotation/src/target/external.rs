@@ -9,7 +9,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_kv::external::Fault;
 use keyward_kv::holding::VersionSet;
 use keyward_model::event::EventKind;
-use keyward_secrets::store::{SecretStore, Written, is_kv1};
+use keyward_secrets::store::{SecretStore, Stance, Written, is_kv1};
 use keyward_state::Draft;
 use keyward_usage::SecretKey;
 
@@ -173,11 +173,9 @@ async fn delete(scope: &Scope<'_>, versions: VersionSet) -> Result<Outcome, Refu
         )));
     }
 
-    match SecretStore::send(
-        &authorization.reauthorize(Change::DeleteVersions(versions.iter().map(u64::cast_signed).collect()))?,
-    )
-    .await
-    {
+    let deletion =
+        authorization.reauthorize(Change::DeleteVersions(versions.iter().map(u64::cast_signed).collect()))?;
+    match SecretStore::send(&deletion, &Stance::Unjudged).await {
         Err(Refusal::Store(fault)) if matches!(*fault, Fault::Forbidden(_) | Fault::Unsupported(_)) => {
             Ok(Outcome::Partly(format!(
                 "version {number} stays readable in the store, which does not let this server delete it"

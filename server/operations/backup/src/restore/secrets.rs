@@ -26,7 +26,7 @@ use crate::format::{BackupError, Manifest, Unpacked};
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     super::require_upload(context)?;
-    let RestoreSecretsQuery { path, dry_run, tenant, changes, until, apply_destructions } =
+    let RestoreSecretsQuery { path, dry_run, tenant, changes, until, apply_destructions, force } =
         context.query_of_upload(&RESTORE_SECRETS)?;
 
     let tenant = TargetTenant::of(context, tenant.as_deref())?;
@@ -106,8 +106,8 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     context.audit_before_effect().await?;
 
     let backup = BackupMount { reader, keyring, created, id, destroyed: &destroyed, skips_destroyed: lists.applied };
-    let RestoreReport { counts, secrets, revived, .. } =
-        SecretStore::restore(by, &backup, &mount, (&top, path.ends_with('/')), dry_run).await?;
+    let RestoreReport { counts, secrets, revived, findings, .. } =
+        SecretStore::restore(by, &backup, &mount, (&top, path.ends_with('/')), &force, dry_run).await?;
     if counts.is_empty() {
         return Err(no_secrets());
     }
@@ -115,7 +115,8 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     lists.count = revived;
     let has_unnamed = counts.values().sum::<u64>() > secrets.len() as u64;
     let counts = counts.into_iter().map(|(result, count)| (result.to_owned(), count)).collect();
-    let restored = RestoredSecrets { as_of: created.rfc3339(), dry_run, secrets, counts, destructions: lists };
+    let restored =
+        RestoredSecrets { as_of: created.rfc3339(), dry_run, secrets, counts, destructions: lists, findings };
     let mut response = respond(&RESTORE_SECRETS, &restored)?;
     if tenant.is_some() && has_unnamed {
         response

@@ -2,11 +2,13 @@
 
 use http::{Method, StatusCode};
 use keyward_api::audit::{Records, RecordsQuery};
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::audit::LIST_AUDIT_RECORDS;
-use keyward_core::pipeline::router::{EarlyExit, Subrequest, Subresponse};
+use keyward_core::pipeline::router::{EarlyExit, Subresponse};
 use keyward_model::SecretUri;
 use serde_json::{Value, json};
 
+use super::judged;
 use crate::api::rest::{Caller, Outcome, Reply};
 
 pub(super) async fn audit(caller: Caller, query: RecordsQuery) -> Outcome<Records> {
@@ -23,11 +25,12 @@ pub(super) async fn patch_or_create(
     caller: &Caller,
     uri: &SecretUri,
     mut body: Value,
+    force: &Accepted,
 ) -> Result<Subresponse, EarlyExit> {
-    match caller.send(Subrequest::secret(Method::PATCH, "data", uri).with_body(body.clone())).await {
+    match caller.send(judged(Method::PATCH, "data", uri, force).with_body(body.clone())).await {
         Err(EarlyExit::Response(response)) if may_create(&response, &body) => {
             body["options"] = json!({ "cas": 0 });
-            caller.send(Subrequest::secret(Method::POST, "data", uri).with_body(body)).await
+            caller.send(judged(Method::POST, "data", uri, force).with_body(body)).await
         }
         patched => patched,
     }
@@ -38,8 +41,13 @@ fn may_create(response: &Subresponse, body: &Value) -> bool {
 }
 
 /// Removes one key, if it exists.
-pub(super) async fn remove_key(caller: &Caller, uri: &SecretUri, key: String) -> Result<Subresponse, EarlyExit> {
-    let patch = Subrequest::secret(Method::PATCH, "data", uri).with_body(json!({ "data": { key: null } }));
+pub(super) async fn remove_key(
+    caller: &Caller,
+    uri: &SecretUri,
+    key: String,
+    force: &Accepted,
+) -> Result<Subresponse, EarlyExit> {
+    let patch = judged(Method::PATCH, "data", uri, force).with_body(json!({ "data": { key: null } }));
     match caller.send(patch).await {
         Err(EarlyExit::Response(response)) if response.status == StatusCode::NOT_FOUND => {}
         patched => drop(patched?),

@@ -15,7 +15,7 @@ use keyward_kv::external::Fault;
 use keyward_kv::{Disable, MetadataChange, Verb, to_stored};
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{SecretStore, Stance};
 
 use super::*;
 use crate::plugins::REGISTRY;
@@ -43,7 +43,12 @@ impl<'a> Direct<'a> {
     /// Applies a change and returns the numbers of the new versions.
     async fn change(&self, path: &str, change: Change) -> Result<Vec<u64>, Refusal> {
         let authorization = self.authorize(path, change);
-        Ok(self.worker.write(&self.audit, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?.0.versions)
+        Ok(self
+            .worker
+            .write(&self.audit, |draft| Ok(SecretStore::apply(draft, &authorization, &Stance::Unjudged)?))
+            .await?
+            .0
+            .versions)
     }
 
     async fn read(&self, path: &str, read: Read) -> Result<String, Refusal> {

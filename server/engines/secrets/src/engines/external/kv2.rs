@@ -12,9 +12,9 @@ use keyward_providers::kv::Value;
 use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 
-use super::{change_response, removed_version_metadata, send};
+use super::{removed_version_metadata, respond, send};
 use crate::engines::kv2::{self, METADATA, authorized_change, key_path};
-use crate::store::{SecretStore, harm, leaked};
+use crate::store::{SecretStore, Stance, leaked};
 
 /// The fallback for all other paths.
 pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
@@ -169,13 +169,11 @@ async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal
         return Ok(response);
     }
 
-    harm::guard(context, &authorization).await?;
-
-    let response = match SecretStore::send(&authorization).await {
-        Err(refusal) if context.request.operation == Operation::Patch => return failed_patch_response(refusal),
-        changed => change_response(changed?),
-    };
-    Ok(context.record_external_write(response).await)
+    let stance = Stance::of_request(context, &authorization).await?;
+    match SecretStore::send(&authorization, &stance).await {
+        Err(refusal) if context.request.operation == Operation::Patch => failed_patch_response(refusal),
+        sent => Ok(respond(context, sent?).await),
+    }
 }
 
 /// Builds the response to a failed patch, handling a missing, deleted or destroyed secret.

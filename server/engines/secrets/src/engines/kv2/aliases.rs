@@ -1,14 +1,14 @@
 //! `<mount>/aliases/<path>`: the aliases of a secret. Vault has no such path.
 
 use keyward_api::kv::Aliases;
-use keyward_api::routes::secrets::LIST_KV_ALIASES;
+use keyward_api::routes::secrets::{LIST_KV_ALIASES, MOVE_KV_ALIAS};
 use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::declared::respond;
 use keyward_wire::response::ApiResponse;
 
-use crate::store::{ChangeError, Harm, SecretStore};
+use crate::store::{ChangeError, SecretStore, Stance};
 
 /// Shows the version that each alias points to.
 pub(super) fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
@@ -27,12 +27,12 @@ pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<ApiResponse, R
         });
     }
 
-    Harm::guard_promotion(context, &authorization)?;
+    let stance = Stance::of_own_route(context, &authorization, context.input(&MOVE_KV_ALIAS)?.force).await?;
 
     let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
     context
         .write_with_response(
-            |draft| SecretStore::apply(draft, &authorization).map_err(refusal),
+            |draft| SecretStore::apply(draft, &authorization, &stance).map_err(refusal),
             |_| Ok(ApiResponse::no_content()),
         )
         .await

@@ -34,6 +34,8 @@ pub(in crate::bulk) struct Edit {
     pub(in crate::bulk) whole: Option<Whole>,
     /// The rule for variables that have another value. With it, given values are compared.
     pub(in crate::bulk) existing: Option<Existing>,
+    /// Whether all other variables are removed.
+    pub(in crate::bulk) is_exact: bool,
     /// Whether a deleted secret is written anew.
     pub(in crate::bulk) recreates: bool,
     /// The version that the secret must have; 0 if it must not exist.
@@ -125,10 +127,15 @@ impl Edit {
         if matches!(&whole, Some(Whole::Copy(from)) if from.path == secret.path) {
             return Err(invalid("`from` and `uri` are the same secret"));
         }
+        if request.exact && request.undo {
+            return Err(invalid("`exact` needs `variables` or `from`"));
+        }
 
+        let existing = request.existing.or(request.exact.then_some(Existing::Replace));
+        let is_version_stated = request.expected_version.is_some();
         let mut variables = BTreeMap::new();
         for (name, change) in request.variables {
-            let variable = Variable::read(&secret, &name, change, request.existing)?;
+            let variable = Variable::read(&secret, &name, change, existing, is_version_stated)?;
             variables.insert(name, variable);
         }
 
@@ -136,7 +143,8 @@ impl Edit {
             secret,
             variables,
             whole,
-            existing: request.existing,
+            existing,
+            is_exact: request.exact,
             recreates: request.recreate,
             expected: request.expected_version,
             is_dry_run: request.dry_run,
@@ -159,7 +167,8 @@ impl Edit {
     /// Whether this variable gets a new value, whatever it has now.
     pub(in crate::bulk) fn replaces(&self, name: &str) -> bool {
         self.variables.get(name).is_some_and(|variable| {
-            variable.existing == Existing::Replace && matches!(variable.verb, Verb::Set(_) | Verb::Generate(_))
+            matches!(variable.existing, Existing::Replace | Existing::Confirm)
+                && matches!(variable.verb, Verb::Set(_) | Verb::Generate(_))
         })
     }
 
@@ -192,6 +201,7 @@ impl Variable {
         name: &str,
         change: VariableEdit,
         existing: Option<Existing>,
+        is_version_stated: bool,
     ) -> Result<Self, Refusal> {
         let source = |given| Source::read(secret, name, given);
         let itself = change.undo.then(VariableSource::default);
@@ -223,8 +233,11 @@ impl Variable {
             (Some(true), _) | (None, Verb::Remove | Verb::Undo(_)) => Existing::Replace,
             // A move that kept its destination would only remove its source.
             (None, Verb::Move(_)) if existing == Some(Existing::Replace) => Existing::Replace,
+            (None, Verb::Move(_)) if existing == Some(Existing::Confirm) => Existing::Confirm,
             (Some(false), _) | (None, Verb::Move(_)) => Existing::Refuse,
             (None, Verb::Copy(_)) => existing.unwrap_or(Existing::Refuse),
+            // Nobody knows a generated value, so a repeated request must not replace the one that is in use.
+            (None, Verb::Generate(_)) if !is_version_stated => existing.unwrap_or(Existing::Confirm),
             (None, Verb::Set(_) | Verb::Generate(_)) => existing.unwrap_or(Existing::Replace),
         };
         Ok(Self { verb, existing })
