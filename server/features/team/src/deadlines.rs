@@ -115,7 +115,9 @@ async fn of_role(
     let mut fix = if stop.is_replaced {
         format!("{rotate}    # only if its new secret id is lost; otherwise deploy that one")
     } else if needs_person {
-        format!("{rotate}    # and deploy the new secret id")
+        // Without a new end, the next secret id would keep the one that is due.
+        let end = if summary.own_end.is_some() { " -until=90d" } else { "" };
+        format!("{rotate}{end}    # and deploy the new secret id")
     } else {
         format!("keyward write -f {}    # and deploy it", quoted(&format!("{}role/{role}/secret-id", mount.path)))
     };

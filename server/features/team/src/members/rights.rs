@@ -11,7 +11,7 @@ pub(super) use keyward_core::pipeline::team::ADMIN_POLICY;
 use keyward_core::pipeline::team::AUDITOR_POLICY;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Id;
+use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use serde_json::{Value, json};
 
@@ -100,7 +100,8 @@ impl RightsChange {
         {
             // A root token can replace an invitation that ends.
             administrators::require_another(worker, id, steps.context.session()?.token.is_root()).await?;
-            if worker.identity_of(id)?.policies.iter().any(|policy| policy == ADMIN_POLICY) {
+            let was_administrator = worker.identity_of(id)?.policies.iter().any(|policy| policy == ADMIN_POLICY);
+            if was_administrator && !worker.blocks(&[id], Timestamp::MAX)? {
                 Refusal::unless_accepted(&wanted.force, Vec::from_iter(harm::of_approvers(worker, &[id]).await?))?;
             }
         }
