@@ -8,6 +8,7 @@ use keyward_api::connection::{Connection, ConnectionQuery};
 use keyward_api::routes::team::{
     ADD_MACHINE, ADD_PERSON, CHANGE_MACHINE, CHANGE_MACHINE_BRANCH, CHANGE_PERSON, GET_CONNECTION, INVITE_PERSON,
     MOVE_PERSON_TO_SSO, REMOVE_MACHINE, REMOVE_PERSON, RENAME_MACHINE, RENAME_PERSON, ROTATE_MACHINE,
+    SHOW_MACHINE_LINES,
 };
 use keyward_api::team::{
     BranchChange, InvitationRequest, MachineRotation, Member, MemberChange, MemberResult, NameChange, NewMachine,
@@ -80,7 +81,7 @@ const REMOVE: Form = Form {
     id: "remove",
     label: "Remove from the team",
     verb: Verb::Delete,
-    advice: "The login, tokens and access end at once and for good. To replace the secrets that they know, or to hand over their schedules, offboard them under Incidents.",
+    advice: "The login, tokens and access end at once and for good. To replace the secrets that they know, or to hand over their schedules and egress rules, offboard them under Incidents.",
     done: "The removal is complete.",
     ..ACTION
 };
@@ -242,11 +243,21 @@ pub(super) const KINDS: &[Kind] = &[
                     Field::text(member!(MachineRotation, overlap), "Overlap")
                         .initial("7d")
                         .hint("How long the old one still works. 0 ends it now."),
-                    UNTIL,
+                    UNTIL.hint("Such as 2027-03-31, 90d or never. If it is empty, the present end stays."),
                 ],
                 done: "The secret id is replaced.",
                 command: "machine rotate {name}",
-                handler: Some(|context, submission| Box::pin(rotate(context, submission))),
+                handler: Some(|context, submission| Box::pin(send_with_address(context, submission))),
+                ..Form::ACTION
+            },
+            Form {
+                id: "lines",
+                label: "Show how it logs in",
+                path: SHOW_MACHINE_LINES.declaration.path,
+                advice: "You get the lines with which it logs in. Its secret id stays as it is.",
+                done: "Nothing was changed.",
+                command: "machine lines {name}",
+                handler: Some(|context, submission| Box::pin(send_with_address(context, submission))),
                 ..Form::ACTION
             },
             Form {
@@ -279,7 +290,7 @@ async fn add(context: &Context, mut submission: Submission) -> Outcome {
     send(context, submission, Some(again)).await
 }
 
-async fn rotate(context: &Context, mut submission: Submission) -> Outcome {
+async fn send_with_address(context: &Context, mut submission: Submission) -> Outcome {
     submission.body[member!(MachineRotation, address)] = public_connection(context).await.address.into();
     send(context, submission, None).await
 }
@@ -324,6 +335,10 @@ async fn send(context: &Context, mut submission: Submission, again: Option<Link>
     }
 
     let mut receipt = submission.receipt(&response);
+    if result.unchanged {
+        receipt.notice =
+            format!("{} exists already. Nothing was changed, and no credential was made.", result.member.name);
+    }
     receipt.again = again;
     show_login(receipt, result, &connection)
 }

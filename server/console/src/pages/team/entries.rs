@@ -6,7 +6,7 @@ use askama::Template;
 use keyward_api::directory::{Matches, Party, PartyQuery};
 use keyward_api::route;
 use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES, REMOVE_ACCESS, SEARCH_DIRECTORY};
-use keyward_api::team::{Entries, EntryChange, EntryQuery, EntryRemoval, EntryResult, Level};
+use keyward_api::team::{Entries, EntryChange, EntryQuery, EntryRemoval, EntryResult, Level, NEVER};
 
 use super::{ENTRIES, directory};
 use crate::call::Failure;
@@ -101,7 +101,7 @@ fn typed_entry(context: &Context) -> Result<EntryChange, Failure> {
         level: Level::named(context.param("level"))
             .ok_or_else(|| Failure::invalid("Choose names, read, write, rotate or use."))?,
         path: context.param("place").to_owned(),
-        until: context.given("until"),
+        until: context.given("until").or_else(|| context.has("endless").then(|| NEVER.to_owned())),
         purpose: context.given("purpose"),
         offline: context.given("offline"),
         reason: context.given("reason"),
@@ -111,7 +111,8 @@ fn typed_entry(context: &Context) -> Result<EntryChange, Failure> {
 async fn change(context: &Context, call: route::Call<EntryResult>, verb: &str) -> Outcome {
     let path = call.request.route.path;
     let sent = context.call(call).await;
-    let EntryResult { entry, pending, notes } = sent.map_err(|failure| needs(failure, "update", path))?;
+    let EntryResult { entry, pending, absent, still_allowed, notes } =
+        sent.map_err(|failure| needs(failure, "update", path))?;
     if pending.is_some() {
         let failure = Failure::conflict("Nothing has changed yet: a second person must approve this.");
         return Err(failure.with_hint("The request waits under Approvals. Once it is approved, repeat this."));
@@ -123,7 +124,9 @@ async fn change(context: &Context, call: route::Call<EntryResult>, verb: &str) -
     };
 
     // Other policies and rules decide too, so this does not say that the holder can or cannot read.
-    let notice = format!("{verb}: {} access to {} for {}.", entry.level.name(), entry.path, entry.who);
+    let verb = if absent { "There was no such entry" } else { verb };
+    let rest = if still_allowed { " They still have this access by other means." } else { "" };
+    let notice = format!("{verb}: {} access to {} for {}.{rest}", entry.level.name(), entry.path, entry.who);
     let mut receipt = Receipt::new(notice, next);
     receipt.warnings = notes;
     receipt.reply()

@@ -92,6 +92,7 @@ pub(super) fn badges(member: &Member, now: Timestamp) -> Vec<Badge> {
     let ends_soon = login_end.is_some_and(|end| end <= now.plus_seconds(CREDENTIAL_WARNING_S));
     let has_ended = login_end.is_some_and(|end| end <= now);
     let secret_id = [
+        member.login_deleted.then_some(("bad", "role deleted")),
         member.login_ended.then_some(("bad", "no valid secret id")),
         has_ended.then_some(("bad", "new secret id not deployed")),
         (ends_soon && !has_ended).then_some(("warn", "secret id ends soon")),

@@ -2,7 +2,9 @@
 
 use askama::Template;
 use keyward_api::directory::{Access, AccessQuery, Kind, LoginKey};
-use keyward_api::routes::team::{CHANGE_MACHINE_BRANCH, GET_MACHINE, GET_PERSON, ROTATE_MACHINE, SHOW_ACCESS};
+use keyward_api::routes::team::{
+    CHANGE_MACHINE_BRANCH, GET_MACHINE, GET_PERSON, ROTATE_MACHINE, SHOW_ACCESS, SHOW_MACHINE_LINES,
+};
 use keyward_api::team::Member;
 use serde_json::Value;
 
@@ -89,12 +91,14 @@ pub(super) async fn page(context: &Context) -> Outcome {
 
     let form = |id: &str| Link::form(party.kind.name(), id).with("name", &party.reference);
 
-    for (method, label, id, route) in [
-        ("approle", "Replace the secret id", "rotate", &ROTATE_MACHINE.declaration),
-        ("jwt", "Change the branch", "branch", &CHANGE_MACHINE_BRANCH.declaration),
+    for (methods, label, id, route) in [
+        (&["approle"][..], "Replace the secret id", "rotate", &ROTATE_MACHINE.declaration),
+        (&["approle", "jwt", "kubernetes"][..], "Show how it logs in", "lines", &SHOW_MACHINE_LINES.declaration),
+        (&["jwt"][..], "Change the branch", "branch", &CHANGE_MACHINE_BRANCH.declaration),
     ] {
         let path = route.fill(&mut |_, _| party.reference.clone());
-        let applies = party.kind == Kind::Machine && member.login_types.iter().any(|own| own == method);
+        let applies =
+            party.kind == Kind::Machine && member.login_types.iter().any(|own| methods.contains(&own.as_str()));
         if applies && context.may("update", &path).await {
             view.links.push((label, form(id)));
         }
@@ -102,6 +106,9 @@ pub(super) async fn page(context: &Context) -> Outcome {
     view.related
         .extend(member.approver_warning.clone().map(|text| ("Needed as an approver", vec![Named::plain(text)])));
     view.related.extend(member.login_until.clone().map(|end| ("Secret id ends", vec![Named::plain(end)])));
+    if !member.secret_ids.is_empty() {
+        view.related.push(("Secret ids last used", member.secret_id_uses().into_iter().map(Named::plain).collect()));
+    }
 
     let is_person = party.kind == Kind::Person && !member.blocked;
     let has_provider = member.login_types.iter().any(|it| matches!(it.as_str(), "oidc" | "jwt" | "ldap"));
