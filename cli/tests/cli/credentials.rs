@@ -13,7 +13,7 @@ pub(crate) const OLGA: &str = "keyward people add olga -admin -field=link > link
 
 /// Runs a script that stops at its first failure. `fails CODE COMMAND…` expects one, and writes its message to `said`.
 #[track_caller]
-fn script(lines: &str) {
+pub(crate) fn script(lines: &str) {
     let home = Home::new();
     let fails = r#"fails() { code=$1; shift; "$@" 2> said && exit 1; [ $? = "$code" ]; }"#;
     let path = format!("{}:/usr/bin:/bin", Path::new(KEYWARD).parent().unwrap().display());
@@ -117,7 +117,7 @@ fn a_mistyped_group_is_not_created() {
         fails 2 keyward people change ann -join=developer
         keyward people add ben -group=developers,team-b,shard2
 
-        keyward write -f identity/group/name/developer
+        keyward group add developer
         keyward people change ann -join=developer"#,
     );
 }

@@ -148,12 +148,17 @@ impl Drop for Machine {
 }
 
 #[test]
-fn a_rotation_says_when_it_drops_the_end() {
+fn a_rotation_keeps_the_end_until_it_is_lifted() {
     let machine = Machine::new();
-    for (flags, drops) in [("", false), (" -until=10d", false), (" -until=20d", false), ("", true)] {
-        let notes = machine.attempt(&format!("machine rotate shop -field=secret_id{flags}")).expect(0).err;
-        assert_eq!(notes.contains("has no end"), drops, "{flags}: {notes}");
-    }
+    let end_after =
+        |flags: &str| machine.json(&format!("machine rotate shop -overlap=0{flags}"))["secret_ids"][0]["until"].take();
+    assert_eq!(end_after(""), Value::Null);
+
+    let end = end_after(" -until=5d");
+    assert!(end.is_string());
+    assert_eq!(end_after(""), end);
+    assert!(machine.attempt("machine rotate shop").expect(2).err.contains("falls within the overlap"));
+    assert_eq!(end_after(" -until=never"), Value::Null);
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod logins;
 #[cfg(target_os = "linux")]
 mod machines;
 mod manual;
+mod members;
 mod names;
 mod offline;
 mod printed;

@@ -74,7 +74,9 @@ fn a_machine_that_has_stopped_stays_due_until_it_logs_in_again() {
         clock.advance(200 * DAY_S);
         assert_eq!(due(worker).await, ["the secret id of billing"]);
 
-        let new = post(worker, "root", "sys/machines/billing/rotate", json!({})).await;
+        let (status, refusal) = send_request(worker, "root", "POST", "sys/machines/billing/rotate", "{}").await;
+        assert!(status == 400 && refusal.to_string().contains("has passed"), "{refusal}");
+        let new = post(worker, "root", "sys/machines/billing/rotate", json!({ "until": "90d" })).await;
         assert_eq!(due(worker).await, ["the old secret id of billing"]);
 
         assert!(logs_in(worker, &new).await);

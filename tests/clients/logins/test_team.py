@@ -57,6 +57,8 @@ class Team(unittest.TestCase):
         printed = {}
         for line in SETUP:
             printed.setdefault(line.split()[3], self.shell(line))
+        for line in SETUP:
+            self.assertNotRegex(self.shell(line), r"(?m)^(link|secret_id) ", line)
         for path in SECRETS:
             self.node.write(f"secret/data/{path}", data={"word": path})
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::http::Request;
 
-const ROUTES: &str = "sys/people* sys/machines* sys/access/*";
+const ROUTES: &str = "sys/people* sys/machines* sys/groups* sys/access/*";
 const RULES: &str = "sys/authz/policies";
 const DIRECTORY: &str = "sys/directory/search";
 const IDENTITY: &str = "identity/*";
@@ -28,9 +28,12 @@ fn calls(round: usize) -> Vec<(&'static str, Value, Vec<&'static str>)> {
         ("sys/machines", Value::Null, vec![ROUTES, DIRECTORY]),
         ("sys/machines", machine, vec![ROUTES, IDENTITY, LOGINS]),
         ("sys/machines/job/rotate", json!({}), vec![ROUTES, LOGINS]),
+        ("sys/machines/job/lines", json!({ "address": "unused" }), vec![ROUTES, LOGINS]),
         ("sys/machines/ci/branch", json!({ "branch": "next" }), vec![ROUTES, LOGINS]),
         ("sys/machines/job", Value::Null, vec![ROUTES]),
         ("sys/machines/job", join, vec![ROUTES, IDENTITY]),
+        ("sys/groups", Value::Null, vec![ROUTES, DIRECTORY]),
+        ("sys/groups", json!({ "name": format!("group{round}") }), vec![ROUTES, IDENTITY]),
         ("sys/access/entries", Value::Null, vec![ROUTES, RULES]),
         ("sys/access/renew", json!({}), vec![ROUTES, RULES]),
         // A refusal would tell a caller who cannot list that this is a folder.

@@ -111,6 +111,7 @@ def a_chosen_end_is_announced(team):
     assert len(announcements_about(team, "importer")) == 1, team.announcements
     team.check(service)
     del team.applications["importer"]
+    team.at_work("olga").run("keyward machine remove importer")
 
 
 def the_end_of_an_older_machine_is_announced(team):

@@ -243,3 +243,67 @@ fn settings_end_when_their_author_leaves_the_group_that_gave_the_right() {
         root.assert_ended("prod", "may not rotate").await;
     });
 }
+
+#[test]
+fn a_removal_names_the_settings_that_would_stop() {
+    with_policy(async |root| {
+        root.author("prod", &people::person(root.worker, "ann", &["app"], &[], false).await.token).await;
+
+        let (status, refusal) = root.send("DELETE", "sys/people/ann", Value::Null).await;
+        let findings = refusal["findings"].as_array().unwrap();
+        assert_eq!((status, findings.len()), (409, 2), "{refusal}");
+        assert!(findings.iter().all(|it| it["kind"] == "in-use" && it["secret"] == "secret/prod/"), "{refusal}");
+        assert_eq!(verdict(root.worker, "secret/prod/a", HOST), "allowed");
+
+        root.ok("DELETE", "sys/people/ann?force=in-use", Value::Null).await;
+        assert_eq!(verdict(root.worker, "secret/prod/a", HOST), "author");
+    });
+}
+
+#[test]
+fn an_offboarding_blocks_at_once_and_its_settings_wait_for_a_successor() {
+    with_policy(async |root| {
+        people::person(root.worker, "ben", &["app"], &[], false).await;
+        for name in ["ann", "carl"] {
+            root.author(name, &people::person(root.worker, name, &["app"], &[], false).await.token).await;
+        }
+        let waiting = |incident: &Value| -> Vec<Value> {
+            let rows = incident["data"]["rows"].as_array().unwrap().iter();
+            rows.filter(|row| row["actions"][0] == "hand_over").map(|row| row["id"].clone()).collect()
+        };
+
+        let handed = json!({ "principal": "carl", "offboard": true, "successor": "ben" });
+        assert_eq!(waiting(&root.ok("POST", "sys/incidents", handed).await).len(), 0);
+
+        let incident = root.ok("POST", "sys/incidents", json!({ "principal": "ann", "offboard": true })).await;
+        assert_eq!(verdict(root.worker, "secret/ann/a", HOST), "author");
+        let items = waiting(&incident);
+        assert_eq!(items.len(), 2, "{incident}");
+
+        let keep = format!("sys/incidents/{}/keep", incident["data"]["summary"]["id"].as_str().unwrap());
+        assert_eq!(waiting(&root.ok("POST", &keep, json!({ "items": items, "successor": "ben" })).await).len(), 0);
+        root.ok("DELETE", "sys/people/ann", Value::Null).await;
+
+        root.after(DAY + HOUR).await;
+        for name in ["ann", "carl"] {
+            root.assert_running(name).await;
+        }
+    });
+}
+
+#[test]
+fn an_entry_that_has_ended_is_allowed_again_only_with_a_new_end() {
+    with_policy(async |root| {
+        people::person(root.worker, "ann", &[], &[], false).await;
+        let entry = |until: Option<&str>| json!({ "who": "ann", "level": "read", "path": "secret/", "until": until });
+        root.ok("POST", "sys/access/allow", entry(Some("1h"))).await;
+        root.clock.advance(DAY);
+
+        let (status, refusal) = root.send("POST", "sys/access/allow", entry(None)).await;
+        assert!(status == 400 && refusal.to_string().contains("-until"), "{refusal}");
+        assert_eq!(
+            root.ok("POST", "sys/access/allow", entry(Some("never"))).await["data"]["entry"]["until"],
+            Value::Null
+        );
+    });
+}

@@ -33,7 +33,11 @@ fn team() {
     api.call("reportAccess", &json!({}));
     api.call("renewAccess", &json!({}));
     api.post("removeAccess", &entry);
-    api.refused("removeAccess", &json!({ "body": entry }));
+    api.refused("removeAccess", &json!({ "body": with(&entry, &json!({ "who": "nobody" })) }));
+
+    api.post("addGroup", &json!({ "name": "support" }));
+    assert_eq!(api.call("listGroups", &json!({}))["data"]["groups"][1]["name"], "support");
+    api.call("removeGroup", &json!({ "name": "support" }));
 
     api.token = ann_token;
     api.post("borrowAccess", &json!({ "level": "read", "path": "secret/prod/db", "until": "1h", "reason": "a test" }));
@@ -47,6 +51,7 @@ fn team() {
     api.post("addMachine", &json!({ "name": "job", "address": "unused", "until": "90d" }));
     api.call("changeMachine", &json!({ "name": "job", "body": { "passes_on": true } }));
     api.call("rotateMachine", &json!({ "name": "job", "body": { "overlap": "1h" } }));
+    api.call("showMachineLines", &json!({ "name": "job", "body": { "address": "unused" } }));
     api.call("renameMachine", &json!({ "name": "job", "body": { "name": "backup" } }));
     api.call("getMachine", &json!({ "name": "backup" }));
     api.call("listMachines", &json!({}));

@@ -259,7 +259,7 @@ fn a_change_that_gives_nothing_passes_at_once() {
         ("sys/machines", json!({ "name": "job", "address": "unused" })),
         ("sys/people/ann", json!({ "join": ["operators"] })),
         ("sys/people/ann", json!({ "leave": ["operators"] })),
-        ("sys/people/omar", json!({ "admin": false })),
+        ("sys/people/omar", json!({ "admin": false, "force": ["locks-out"] })),
         ("auth/token/create", json!({})),
     ] {
         team.passes(path, &body);
@@ -356,7 +356,12 @@ fn a_change_that_leaves_no_independent_approver_says_so() {
     let mut team = Team::new();
     assert!(!team.olga.get(CONFIG).text().contains("generate-root"));
 
-    let notes = data(team.olga.post("sys/people/omar", &json!({ "admin": false })))["notes"].to_string();
+    for refusal in [team.olga.delete("sys/people/omar"), team.olga.post("sys/people/omar", &json!({ "admin": false }))]
+    {
+        assert_eq!(refusal.expect(409).json()["findings"][0]["kind"], "locks-out");
+    }
+    let notes = data(team.olga.post("sys/people/omar", &json!({ "admin": false, "force": ["locks-out"] })))["notes"]
+        .to_string();
     assert!(notes.contains("generate-root"), "{notes}");
 }
 

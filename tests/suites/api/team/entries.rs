@@ -98,11 +98,15 @@ fn a_change_says_what_it_replaces_and_what_remains() {
     let mut limited = own.clone();
     limited["until"] = "2099-03-31".into();
     assert_eq!(data(root.post("sys/access/allow", &limited))["entry"]["until"], "2099-04-01T00:00:00Z");
-    let notes = data(root.post("sys/access/allow", &own))["notes"].take();
+    assert_eq!(data(root.post("sys/access/allow", &own))["entry"]["until"], "2099-04-01T00:00:00Z");
+    limited["until"] = "never".into();
+    let notes = data(root.post("sys/access/allow", &limited))["notes"].take();
     assert_eq!(notes, json!(["this replaces the earlier end, 2099-04-01T00:00:00Z"]));
     root.post("sys/access/allow", &entry("crew", "read", "secret/")).expect(200);
     assert!(root.post("sys/access/remove", &own).expect(200).text().contains("still allows"));
-    refused(root.post("sys/access/remove", &own), 400, "no such entry");
+    let repeated = data(root.post("sys/access/remove", &own));
+    assert_eq!([&repeated["absent"], &repeated["still_allowed"]], [true, true]);
+    refused(root.post("sys/access/remove", &entry("crew", "read", "secret")), 400, "no such entry");
 }
 
 #[test]

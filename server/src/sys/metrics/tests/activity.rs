@@ -177,8 +177,9 @@ fn logins_are_counted_by_method() {
             ("auth_total{method=approle,outcome=success}", 3),
             ("auth_total{method=approle,outcome=deny}", 1),
             ("auth_total{method=userpass,outcome=success}", 0),
-            ("cache_lookups_total{cache=secret_id,outcome=hit}", 2),
-            ("cache_lookups_total{cache=secret_id,outcome=miss}", 2),
+            // The first login is recorded with its secret id, so the second one reads that again.
+            ("cache_lookups_total{cache=secret_id,outcome=hit}", 1),
+            ("cache_lookups_total{cache=secret_id,outcome=miss}", 3),
             ("denies_total{reason=pdp,tenant=default}", 0),
         ];
         adds(worker, &expected, async {

@@ -27,16 +27,17 @@ fn two_administrators_can_give_a_whole_mount() {
 #[test]
 fn the_last_administrator_still_needs_an_approval() {
     let mut team = Team::new();
-    team.passes("sys/people/omar", &json!({ "admin": false }));
+    team.passes("sys/people/omar", &json!({ "admin": false, "force": ["locks-out"] }));
     let id = team.draft(&entry("olga", "read", "secret/"));
     team.activate(&id).expect(403);
 }
 
 #[test]
 fn removing_an_approver_does_not_lower_the_number_that_the_team_has_set() {
-    for (path, removal) in
-        [("sys/people/otto", json!({ "admin": false })), ("identity/entity/name/otto", json!({ "disabled": true }))]
-    {
+    for (path, removal) in [
+        ("sys/people/otto", json!({ "admin": false, "force": ["locks-out"] })),
+        ("identity/entity/name/otto", json!({ "disabled": true })),
+    ] {
         let mut team = three_administrators();
         team.passes(path, &removal);
         assert!(team.olga.get(CONFIG).text().contains("too few independent approvers"));
@@ -61,7 +62,7 @@ fn a_team_is_warned_before_it_loses_a_needed_approver_and_is_told_the_way_out_af
     let request = format!("sys/approvals/{change}");
     assert!(!team.omar.get(&request).text().contains("generate-root"));
 
-    team.passes("sys/people/otto", &json!({ "admin": false }));
+    team.passes("sys/people/otto", &json!({ "admin": false, "force": ["locks-out"] }));
     assert!(team.omar.get(&request).text().contains("generate-root"));
     assert!(data(team.olga.get("sys/people/otto"))["approver_warning"].is_null());
 }
