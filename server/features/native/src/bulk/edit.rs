@@ -113,6 +113,8 @@ impl<'a> AuthorizedEdit<'a> {
         if let Some((write, stance)) = &write {
             let verdict = Box::pin(rehearsal.change(write, write.operation(), stance)).await?;
             add_write(&mut result, super::rehearse::result(verdict));
+        } else {
+            self.judge.note_idle_rehearsal();
         }
         if let Some((removal, stance)) = &removal {
             let verdict = Box::pin(rehearsal.change(removal, removal.operation(), stance)).await?;

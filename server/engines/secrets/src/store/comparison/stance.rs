@@ -158,6 +158,11 @@ impl Judge {
         Stance::Judged(Rc::clone(self), Box::new(intent))
     }
 
+    /// Notes that the rehearsal of an edit had nothing to write. A concurrent write may still give it something to do.
+    pub fn note_idle_rehearsal(&self) {
+        self.is_rehearsed.set(true);
+    }
+
     /// Refuses the findings that the caller has not accepted.
     ///
     /// # Errors
