@@ -543,7 +543,7 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
         "operator rotate",
         "kv destroy -force=erases -versions=1 secret/prod/app/db",
         "kv metadata delete -force=erases secret/prod/app/tls/key",
-        "kv delete flat/a",
+        "kv delete -force=erases flat/a",
         "kv put flat/b v=2",
     ] {
         node.keyward(line).unwrap();

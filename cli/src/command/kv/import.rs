@@ -3,7 +3,7 @@
 use clap::Args;
 use keyward_api::bulk_operations::BulkSet;
 use keyward_api::kv::WriteOptions;
-use keyward_api::outcome::Finding;
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_api::{Nullable, SecretData, SecretJson};
 use keyward_model::text::printable;
 use keyward_providers::yaml::Numbers;
@@ -50,6 +50,8 @@ struct Entry {
     data: Data,
     /// Whether the server has judged the write. Otherwise the command line has.
     is_judged: bool,
+    /// Whether its path in the file has a `#`. A file cannot name a key that way, so that is no slip.
+    has_hash_mark: bool,
 }
 
 /// `kv import`.
@@ -63,7 +65,7 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
     for (name, data) in secrets {
         let secret = target.child(&name);
         if let Some(current) = omissions.catch(secret.name(), folder::read(&client, &secret, 0))? {
-            entries.push(Entry { secret, current, data, is_judged: false });
+            entries.push(Entry { secret, current, data, is_judged: false, has_hash_mark: name.contains('#') });
         }
     }
 
@@ -84,9 +86,12 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
         confirm::agree(text, arguments.overwrite || arguments.yes)?;
     }
 
-    let client = confirm::guard(&session.output, &client, &force.accepted());
     let mut count = 0;
-    for Entry { secret, current, data, is_judged } in entries {
+    for Entry { secret, current, data, is_judged, has_hash_mark } in entries {
+        let mut accepted = force.accepted();
+        accepted.add(&Accepted::kinds(has_hash_mark.then_some(HarmKind::Mistake)));
+        let client = confirm::guard(&session.output, &client, &accepted);
+
         // Only the version of the preview is replaced.
         let options = Some(WriteOptions { cas: (secret.engine == Engine::V2).then_some(current.number) });
         let data = SecretData::new(input::redact_in_dry_run(data));

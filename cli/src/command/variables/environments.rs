@@ -100,11 +100,6 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
     if current.deleted == deletes {
         return session.output.print_status(&format!("{name} is {}", if deletes { "deleted" } else { "not deleted" }));
     }
-    if deletes && !secret.keeps_deleted {
-        own.push(
-            Finding::new(HarmKind::Erases, format!("the store of {name} cannot restore it")).secret(secret.name()),
-        );
-    }
 
     let version = current.version.get().copied().ok_or_else(|| CliError::missing_field("version"))?;
     let uri = secret::pointer(client, &operation::name(client, &secret)?)?.to_string();
@@ -115,6 +110,12 @@ fn change(session: &mut Session, One { target, name, writing }: &One, deletes: b
             BulkUndelete { uri: uri.clone(), versions: vec![version] }.into()
         }
     };
+    // A node of the previous release has no dry run, and does not find this harm.
+    if deletes && !secret.keeps_deleted && operation::preview(client, [request()])?.contains(&None) {
+        let finding = Finding::new(HarmKind::Erases, format!("the store of {name} cannot restore it"));
+        own.push(finding.secret(secret.name()));
+    }
+
     let preview = || operation::findings(client, [request()]);
     if writing.dry_run {
         own.extend(preview()?);

@@ -361,6 +361,7 @@ fn a_move_is_refused_with_the_entries_that_it_would_strand() {
          $ keyward access allow job read secret/prod/app -until=2098-12-31
          $ keyward access allow crew read secret/prod/
          $ keyward kv put secret/prod/other A=1
+         $ job kv get secret/prod/app
          $ keyward kv move -r secret/prod secret/live 2> refusal # exit code 1
          $ cat refusal
          …`job read secret/prod/app`…`keyward access allow job read secret/live/app -until=2099-01-01T00:00:00Z`
@@ -381,12 +382,16 @@ fn moving_a_mount_is_refused_for_its_entries() {
 
 #[test]
 fn a_mover_who_may_not_view_entries_is_refused_without_names() {
-    Team::new().run(
+    let mut team = Team::new();
+    let mut mailer = machine(&mut team.olga, "mailer");
+    team.allow("mailer", "read", "secret/prod/app");
+    mailer.get("secret/data/prod/app").expect(200);
+
+    team.run(
         "$ keyward access allow job write secret/
-         $ keyward access allow olga read secret/prod/app
          $ job kv move secret/prod/app secret/prod/shop 2> refusal # exit code 1
          $ grep 'ask an administrator' refusal
-         $ grep olga refusal # exit code 1",
+         $ grep mailer refusal # exit code 1",
     );
 }
 

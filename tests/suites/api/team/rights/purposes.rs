@@ -97,6 +97,7 @@ fn no_advice_removes_the_purpose() {
          $ keyward access allow job write secret/prod/app -until=30d
          allowed: job write secret/prod/app for charge, until …
          $ keyward access allow olga write secret/
+         $ job kv get secret/prod/app -purpose=charge
          $ keyward kv move secret/prod/app secret/prod/new # exit code 1
          …access allow job write secret/prod/new -until=… -purpose=charge…",
     );
