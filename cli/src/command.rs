@@ -42,6 +42,7 @@ pub(crate) mod server;
 pub(crate) mod setup;
 pub(crate) mod ssh;
 pub(crate) mod status;
+pub(crate) mod team;
 pub(crate) mod tenant;
 pub(crate) mod token;
 pub(crate) mod transit;

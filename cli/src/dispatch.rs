@@ -11,8 +11,8 @@ use self::args::{Cli, Command};
 use crate::command::{
     access, agent, alias, approvals, audit, auth, authz, break_glass, completion, database, doctor, egress, exec,
     generic, grant, group, incident, kv, lease, login, logout, machine, mfa, migrate, namespace, notifications,
-    operator, path_help, people, pki, policy, print, report, rotate, run, secrets, server, setup, ssh, status, tenant,
-    token, transit, variables, version, watch,
+    operator, path_help, people, pki, policy, print, report, rotate, run, secrets, server, setup, ssh, status, team,
+    tenant, token, transit, variables, version, watch,
 };
 use crate::error::CliError;
 use crate::session::{LoginNeeds, Purpose, Session};
@@ -180,6 +180,7 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
         Command::People(command) => people::run(session, &command),
         Command::Group(command) => group::run(session, &command),
         Command::Machine(command) => machine::run(session, &command),
+        Command::Team(command) => team::run(session, &command),
         Command::Notifications(command) => notifications::run(session, &command),
         Command::Exec(command) => exec::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),

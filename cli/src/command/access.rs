@@ -164,7 +164,8 @@ fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<
 
     let row = |entry: &Entry| {
         let end = format!("{}{}", entry.until.as_deref().unwrap_or("-"), if entry.expired { " (ended)" } else { "" });
-        let access = format!("{}{}", entry.level.name(), entry.limits());
+        let access =
+            format!("{}{}{}", entry.level.name(), entry.limits(), if entry.borrowed { " (borrowed)" } else { "" });
         [entry.who.as_str(), &access, &entry.path, &end].map(printable).to_vec()
     };
     session.output.rows(&json!(entries), &["Who", "Access", "Path", "Until"], entries.iter().map(row))

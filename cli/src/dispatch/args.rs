@@ -116,6 +116,9 @@ pub(crate) enum Command {
     /// Add, list and remove groups of people and machines
     #[command(subcommand)]
     Group(crate::command::group::Command),
+    /// Keep the people, machines, groups and entries in one file
+    #[command(subcommand)]
+    Team(crate::command::team::Command),
     /// Webhooks that hear of emergencies and approvals, such as Slack and Teams
     #[command(subcommand)]
     Notifications(crate::command::notifications::Command),

@@ -73,6 +73,7 @@ pub mod secret_changes;
 pub mod secrets;
 pub mod status;
 pub mod team;
+pub mod team_file;
 pub mod tenants;
 pub mod token;
 pub mod transit;

@@ -558,6 +558,9 @@ pub struct Entry {
     pub until: Option<String>,
     /// Whether that has passed.
     pub expired: bool,
+    /// Whether it was borrowed, so that a team file leaves it alone.
+    #[serde(default)]
+    pub borrowed: bool,
     /// The name of its document of rules.
     pub document: String,
     /// The only purposes for which values are read or used; empty if none is needed.

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Variables", &["unset", "rename", "edit", "history", "destroy", "environments"]),
     ("Secrets", &["alias", "grant", "exec", "egress", "unwrap", "watch", "agent"]),
     ("Engines", &["secrets", "database", "pki", "transit", "ssh", "lease"]),
-    ("Access", &["machine", "group", "logout", "mfa", "token", "auth", "policy", "authz", "approvals"]),
+    ("Access", &["machine", "team", "group", "logout", "mfa", "token", "auth", "policy", "authz", "approvals"]),
     ("Incidents", &["incident", "offboard", "break-glass"]),
     ("Oversight", &["audit", "report", "notifications"]),
     ("Server", &["status", "doctor", "operator", "tenant", "namespace", "migrate"]),

@@ -12,6 +12,7 @@ use crate::team::{
     MemberRemoval, MemberResult, Members, NameChange, NewGroup, NewMachine, NewPerson, PasswordChange, Renewal,
     SignOnChange,
 };
+use crate::team_file::{TeamChange, TeamExport, TeamPlan};
 
 const NAME: Parameter = Parameter::text("name", "The name or label in the list, or `id:UUID`.");
 
@@ -134,6 +135,16 @@ routes! {
 
     /// Gives stored entries and the administrators' policy the rights that new ones have.
     pub const RENEW_ACCESS: Route<(), Renewal> = Route::post("sys/access/renew").returns("The renewed entries");
+
+    /// Exports the people, machines, groups and entries as a TOML file.
+    pub const EXPORT_TEAM: Route<(), TeamExport> = Route::get("sys/team").returns("The file");
+
+    /// Compares a team file with the server, and changes nothing.
+    pub const PLAN_TEAM: Route<TeamChange, TeamPlan> = Route::post("sys/team/plan").strict(EXACT).returns("The plan");
+
+    /// Makes the server match a team file, in one change.
+    pub const APPLY_TEAM: Route<TeamChange, TeamPlan> =
+        Route::post("sys/team/apply").strict(EXACT).returns("The plan, which is in force now");
 
     /// Finds people, machines and groups by name or id.
     pub const SEARCH_DIRECTORY: Route<PartyQuery, Matches> = Route::get("sys/directory/search").returns("A page");

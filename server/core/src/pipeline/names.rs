@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 pub use keyward_api::directory::Kind;
 use keyward_api::directory::LoginKey;
-use keyward_cedar::{Mention, Name};
+use keyward_cedar::Name;
 use keyward_model::Id;
 
 pub use self::directory::{Directory, Listing, Member, listing};
@@ -35,6 +35,7 @@ use crate::pipeline::subject::auth_mount_name;
 use crate::rows::Applied;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
+use crate::tables::rules::active::{ActiveRules, LoadedDocument};
 
 /// The longest text that is looked up, in bytes.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -160,10 +161,8 @@ pub fn of_id(worker: &Worker, id: Id) -> Result<Option<Party>, Refusal> {
 /// A rule favours the name.
 pub fn require_no_permit(worker: &Worker, name: &str) -> Result<(), Refusal> {
     let tables = worker.tables()?;
-    let favours =
-        |it: &Mention| !it.restricts && matches!(&it.name, Name::Caller(_, own) | Name::Group(own) if own == name);
     for (document, loaded) in &tables.rules.documents {
-        if loaded.rules.as_ref().is_some_and(|rules| rules.mentions(tables.rules.tenant.name()).iter().any(favours)) {
+        if favoured_names(loaded, &tables.rules).any(|own| own == name) {
             return Err(Refusal::malformed(format!(
                 "the rules in `{document}` already give access to the name `{name}`: choose another name, or take it \
                  out of those rules first"
@@ -172,6 +171,15 @@ pub fn require_no_permit(worker: &Worker, name: &str) -> Result<(), Refusal> {
     }
 
     Ok(())
+}
+
+/// The names of callers and groups to which a document gives access.
+pub fn favoured_names(document: &LoadedDocument, active: &ActiveRules) -> impl Iterator<Item = String> + use<> {
+    let mentions = document.rules.as_ref().map(|rules| rules.mentions(active.tenant.name())).unwrap_or_default();
+    mentions.into_iter().filter_map(|mention| match mention.name {
+        Name::Caller(_, name) | Name::Group(name) if !mention.restricts => Some(name),
+        _ => None,
+    })
 }
 
 /// Checks that no rule restricts an entity or group only by the name that it is about to lose.

@@ -2,6 +2,7 @@
 
 pub(crate) mod borrow;
 mod draft;
+pub(crate) mod listed;
 mod offline;
 mod purposes;
 pub(crate) mod removal;
@@ -10,6 +11,7 @@ pub(crate) mod restore;
 pub(crate) mod rule;
 mod target;
 pub(crate) mod until;
+mod version;
 
 use keyward_api::routes::team::{ALLOW_ACCESS, LIST_ACCESS_ENTRIES};
 use keyward_api::team::{Entries, Entry, EntryResult, Level};
@@ -126,15 +128,9 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 /// The end of an entry that is allowed again without one. Borrowed access has an end of its own, which does not count.
 fn kept_end(steps: &mut Steps<'_>, earlier: &[&Entry]) -> Result<Option<Timestamp>, Refusal> {
     let context = steps.context;
-    let tables = context.worker.tables()?;
-    let mut latest = None;
-    for entry in earlier {
-        if let Some(rule) = Rule::stored(context.worker, &tables, &entry.document)?
-            && rule.document_name(context)? == entry.document
-        {
-            latest = latest.max(Some(rule.end()));
-        }
-    }
+    let own = earlier.iter().filter(|entry| !entry.borrowed);
+    let latest =
+        own.map(|entry| entry.until.as_deref().and_then(Timestamp::parse_rfc3339).unwrap_or(Timestamp::MAX)).max();
 
     let Some(end) = latest.filter(|end| *end != Timestamp::MAX) else { return Ok(None) };
     if end <= context.worker.app.barrier.effective_now() {

@@ -2,12 +2,13 @@
 //!
 //! It stores only requests to borrow access, and decides no access: each change is made by ordinary requests of the
 //! caller. An inviter's invitation is written directly, because no ordinary right is limited to new people. So are a
-//! rename, a removal, a reset and a borrowed entry, which must be one command.
+//! rename, a removal, a reset, a borrowed entry and a team file, which must be one command.
 
 mod access;
 mod admin_policy;
 mod connection;
 pub mod deadlines;
+mod file;
 mod groups;
 mod machines;
 mod members;
@@ -24,6 +25,7 @@ use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
 use keyward_core::pipeline::declared::respond;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, SYS_QUERY, Safeguard};
 use keyward_core::pipeline::names::Kind;
+use keyward_core::pipeline::team::TEAM_FILE;
 use keyward_model::event::EventKind;
 
 pub use self::access::borrow::KIND as BORROW_KIND;
@@ -194,6 +196,23 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.groups.remove",
         handler: Handler::Async(|context, name| Box::pin(groups::remove(context, name))),
         ..writes("group").serving(&team::REMOVE_GROUP)
+    },
+    Endpoint {
+        name: "sys.team.export",
+        handler: Handler::Async(|context, _| Box::pin(file::export(context))),
+        ..reads(TEAM_FILE).serving(&team::EXPORT_TEAM)
+    },
+    Endpoint {
+        name: "sys.team.plan",
+        handler: Handler::Async(|context, _| Box::pin(file::plan(context))),
+        ..reads(TEAM_FILE).serving(&team::PLAN_TEAM)
+    },
+    Endpoint {
+        name: "sys.team.apply",
+        verb: "apply",
+        effect: Effect::Widens(Safeguard::Review),
+        handler: Handler::Async(|context, _| Box::pin(file::apply(context))),
+        ..writes(TEAM_FILE).serving(&team::APPLY_TEAM)
     },
     Endpoint {
         name: "sys.reports.access",

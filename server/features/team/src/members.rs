@@ -1,11 +1,12 @@
 //! The parts that people and machines share: their entity, their description, and changes of their rights.
 
-mod administrators;
+pub(crate) mod administrators;
 pub(crate) mod harm;
 pub(crate) mod lifecycle;
 pub(crate) mod new_name;
 pub(crate) mod repetition;
 mod rights;
+pub(crate) mod roles;
 
 use keyward_api::directory::PartyQuery;
 use keyward_api::route::Route;
@@ -233,15 +234,12 @@ pub(crate) async fn result_with_approver_check(steps: &Steps<'_>, entity: Id) ->
 
 pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal> {
     let mut member = Member { name: party.name.clone(), id: party.id.map(|id| id.to_uuid()), ..Member::default() };
-    let mut ids = Vec::from_iter(party.id);
     for login in &party.logins {
         if !is_closed(worker, login)? && !crate::machines::has_deleted_role(worker, party, login)? {
             member.logins.push(auth_mount_name(&login.mount).to_owned());
             member.login_types.push(login.mount.type_name().to_owned());
         }
         let Some(alias) = &login.alias else { continue };
-        ids.push(origins::of_alias(login.mount.id, alias));
-
         let invited_until = invitation::pending_until(worker, &login.mount, alias)?;
         if login.mount.type_name() == "userpass"
             && let Some(user) = user::find(worker, login.mount.id, alias)?.filter(|user| user.is_fallback)
@@ -256,7 +254,7 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
     member.login_deleted = party.kind == Kind::Machine && member.logins.is_empty();
     crate::machines::approle::describe(worker, party, &mut member)?;
     member.needs_binding = crate::machines::needs_binding(worker, party)?;
-    member.blocked = party.disabled || worker.blocks(&ids, Timestamp::MAX)?;
+    member.blocked = party.disabled || is_blocked(worker, party)?;
 
     if let Some(id) = party.id {
         let identity = worker.identity_of(id)?;
@@ -277,6 +275,12 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
     }
 
     Ok(member)
+}
+
+/// Whether an incident or an offboarding blocks the party or one of its logins.
+pub(crate) fn is_blocked(worker: &Worker, party: &Party) -> Result<bool, Refusal> {
+    let logins = party.logins.iter().filter_map(|login| Some(origins::of_alias(login.mount.id, login.alias.as_ref()?)));
+    worker.blocks(&Vec::from_iter(logins.chain(party.id)), Timestamp::MAX)
 }
 
 /// Whether a login is that of a user who was deleted, or has neither a password nor an invitation.

@@ -249,13 +249,13 @@ async fn add_with_invitation(
     steps.require(Operation::Create, &path)?;
 
     let entity = members::create_entity(steps, Kind::Person, name, &mount, name).await?;
-    let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
+    let settings = login_settings(steps, &mount).await?;
     let password = unknown_password(steps.context);
     let user = json!({
         "password": password,
-        "token_policies": policies,
-        "token_ttl": LOGIN_TTL_S,
-        "token_max_ttl": LOGIN_MAX_TTL_S,
+        "token_policies": settings.policies,
+        "token_ttl": settings.ttl_s,
+        "token_max_ttl": settings.max_ttl_s,
     });
 
     steps.create(&path, &user).await?;
@@ -277,8 +277,7 @@ async fn add_as_inviter(
     steps.require_not_denied(members::ALIAS_PATH)?;
     members::check_free_login(steps.context.worker, name, &mount, name)?;
 
-    let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
-    let settings = Settings { policies, ttl_s: LOGIN_TTL_S, max_ttl_s: LOGIN_MAX_TTL_S, ..Settings::default() };
+    let settings = login_settings(steps, &mount).await?;
 
     // No step records the user, and an incident about the inviter finds accounts by their paths.
     steps.context.name_object(&path, "");
@@ -286,6 +285,12 @@ async fn add_as_inviter(
     steps.created.extend([format!("identity/entity/name/{name}"), path]);
     rights.apply(steps, entity).await?;
     Ok(MemberResult { invitation: Some(token), ..members::result(steps, entity)? })
+}
+
+/// The settings of a new person's user.
+pub(crate) async fn login_settings(steps: &mut Steps<'_>, mount: &Mount) -> Result<Settings, Refusal> {
+    let policies = Vec::from_iter(own_password_policy(steps, mount).await?);
+    Ok(Settings { policies, ttl_s: LOGIN_TTL_S, max_ttl_s: LOGIN_MAX_TTL_S, ..Settings::default() })
 }
 
 /// The policy that lets users change their password, under the name that the console gives it too.

@@ -1,5 +1,8 @@
 //! The ordinary requests of which a change consists. Each is decided and recorded as the caller's own.
 
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use http::Method;
@@ -29,20 +32,43 @@ pub(crate) struct Steps<'a> {
     pub(crate) is_recorded: bool,
     /// The paths to delete if a later step fails.
     pub(crate) created: Vec<String>,
-    _lock: RowLock,
+    /// See [`Self::visible_names`].
+    listings: RefCell<HashMap<String, Rc<BTreeSet<String>>>>,
+    _lock: Option<RowLock>,
 }
 
 impl<'a> Steps<'a> {
     pub(crate) async fn begin(context: &'a Context<'a>) -> Result<Self, Refusal> {
         let lock = RowLock::acquire(context.worker, b"~team").await;
+        Self::holding(context, Some(lock))
+    }
 
+    /// For steps that change nothing, and so need not wait for a change.
+    pub(crate) fn for_reading(context: &'a Context<'a>) -> Result<Self, Refusal> {
+        Self::holding(context, None)
+    }
+
+    fn holding(context: &'a Context<'a>, lock: Option<RowLock>) -> Result<Self, Refusal> {
         let endpoint = context.permit.route().endpoint;
         let mut caller = Delegate::of(context)?;
         caller.parent.endpoint = endpoint.name;
         caller.parent.is_essential = endpoint.is_essential;
         caller.parent.is_approved = context.request.parent.is_approved;
 
-        Ok(Self { context, notes: Vec::new(), caller, is_recorded: false, created: Vec::new(), _lock: lock })
+        Ok(Self {
+            context,
+            notes: Vec::new(),
+            caller,
+            is_recorded: false,
+            created: Vec::new(),
+            listings: RefCell::default(),
+            _lock: lock,
+        })
+    }
+
+    /// Lets the next steps count as those of the endpoint with this name.
+    pub(crate) fn act_for(&mut self, endpoint: &'static str) {
+        self.caller.parent.endpoint = endpoint;
     }
 
     /// Says whether the memberships that the next steps give are approved already.
@@ -85,6 +111,20 @@ impl<'a> Steps<'a> {
             other => other?,
         };
         Ok(items(&listing["data"]["keys"]).iter().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
+    /// The names at `path`, or none if the caller may not list them. Each path is listed only once.
+    pub(crate) async fn visible_names(&self, path: &str) -> Rc<BTreeSet<String>> {
+        let known = self.listings.borrow().get(path).cloned();
+        if let Some(names) = known {
+            return names;
+        }
+
+        let may_list = self.require(Operation::List, path).is_ok();
+        let names =
+            Rc::new(BTreeSet::from_iter(if may_list { self.list(path).await.unwrap_or_default() } else { Vec::new() }));
+        self.listings.borrow_mut().insert(path.to_owned(), Rc::clone(&names));
+        names
     }
 
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, Refusal> {

@@ -53,6 +53,15 @@ struct Conditions {
     value_purpose: Vec<String>,
 }
 
+/// The limits of an entry.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) until: Option<Timestamp>,
+    /// Sorted; empty if none is needed.
+    pub(crate) purposes: Vec<String>,
+    pub(crate) offline_s: Option<u32>,
+}
+
 impl Rule {
     pub(super) fn new(party: Id, target: &Target, until: Option<Timestamp>) -> Self {
         let wildcard = if target.path.ends_with('/') { "*" } else { "" };
@@ -87,10 +96,35 @@ impl Rule {
 
     /// The name under which `allow` stores it, whatever its end and purposes.
     pub(super) fn document_name(&self, context: &Context<'_>) -> Result<String, Refusal> {
+        self.own_name(context.worker)
+    }
+
+    /// Whether it was borrowed. Such an entry has an end, and its `document` is named after the request.
+    pub(super) fn is_borrowed(&self, worker: &Worker, document: &str) -> Result<bool, Refusal> {
+        Ok(self.end() != Timestamp::MAX && self.own_name(worker)? != document)
+    }
+
+    fn own_name(&self, worker: &Worker) -> Result<String, Refusal> {
         document_named_after(
-            context,
+            worker,
             &format!("{} {} {}", self.principal, self.actions.concat(), self.resources.concat()),
         )
+    }
+
+    pub(super) fn terms(&self) -> Terms {
+        Terms {
+            until: Some(self.end()).filter(|end| *end != Timestamp::MAX),
+            purposes: self.conditions.as_ref().map(|it| it.value_purpose.clone()).unwrap_or_default(),
+            offline_s: self.offline_seconds,
+        }
+    }
+
+    /// The same access on other terms.
+    pub(super) fn on_terms(self, terms: &Terms) -> Self {
+        let conditions =
+            Conditions { not_after: terms.until.map(Timestamp::rfc3339), value_purpose: terms.purposes.clone() };
+        let conditions = Some(conditions).filter(|own| *own != Conditions::default());
+        Self { conditions, offline_seconds: terms.offline_s, ..self }
     }
 
     /// `None` if no entry has such a rule.
@@ -112,6 +146,7 @@ impl Rule {
             path,
             until,
             expired: end.is_some_and(|end| end <= worker.app.barrier.effective_now()),
+            borrowed: self.is_borrowed(worker, document)?,
             document: document.to_owned(),
             purposes,
             offline: self.offline_seconds.map(offline::age),
@@ -279,8 +314,8 @@ pub(super) async fn page(
 }
 
 /// Audit records name the deciding rule in clear, so the name of an entry's document is a keyed hash of `text`.
-pub(super) fn document_named_after(context: &Context<'_>, text: &str) -> Result<String, Refusal> {
-    let hash = context.keys()?.accessor_hash(format!("{ENTRY_PREFIX} {text}").as_bytes());
+pub(super) fn document_named_after(worker: &Worker, text: &str) -> Result<String, Refusal> {
+    let hash = worker.app.barrier.keyring()?.accessor_hash(format!("{ENTRY_PREFIX} {text}").as_bytes());
     Ok(format!("{ENTRY_PREFIX}{}", hex::encode(&hash[..HASH_BYTES])))
 }
 

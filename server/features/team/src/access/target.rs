@@ -1,7 +1,10 @@
 //! The secret, folder or role of an entry, and the actions that a level means there.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use keyward_api::questions::ExplainRequest;
 use keyward_api::routes::policies::EXPLAIN_DECISION;
 use keyward_api::team::Level;
@@ -10,9 +13,12 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::resources::{Action, Resources};
 use keyward_model::secret_uri::{self, escaped};
-use keyward_policy::Operation;
+use tokio::task::yield_now;
 
 use crate::steps::Steps;
+
+/// The most folders that are listed together.
+const LISTINGS_AT_ONCE: usize = 32;
 
 /// The actions of a rule, the main one first. Stored entries are recognised by them.
 type Actions = &'static [&'static str];
@@ -83,33 +89,39 @@ impl Target {
         Ok(())
     }
 
-    /// Refuses a folder without its slash, as far as the caller may see that it is one.
+    /// Refuses a folder without its slash, as far as the caller may see that it is one, and notes a likely slip.
     pub(super) async fn check_name(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
-        let path = &self.path;
-        let bare = path.trim_end_matches('/');
-        let (folder, name) = bare.split_at(bare.rfind('/').map_or(0, |at| at + 1));
-        self.check_api_path(steps).await?;
-        self.check_spelling(steps).await?;
-        if self.mount.has_resources() || folder.is_empty() {
-            return Ok(());
-        }
+        self.check_listed_name(steps).await?;
+        let Some((is_secret, is_folder)) = self.kinds(steps).await else { return Ok(()) };
 
-        let names = self.names_in(steps, folder).await;
-        let is_secret = names.iter().any(|listed| listed == name);
-        let is_folder = names.contains(&format!("{name}/"));
-        if path.ends_with('/') {
+        let path = &self.path;
+        if let Some(bare) = path.strip_suffix('/') {
             if is_secret && !is_folder {
                 steps.notes.push(format!("`{path}` is an empty folder, and does not include the secret `{bare}`"));
             }
-            return Ok(());
-        }
-        if is_folder && !is_secret {
-            return Err(Refusal::malformed(format!("`{path}` is a folder: write `{path}/` for everything in it")));
-        }
-        if is_folder || !is_secret {
+        } else if is_folder || !is_secret {
             steps.notes.push(format!("`{path}` means one secret; a folder is written `{path}/`"));
         }
         Ok(())
+    }
+
+    /// Like [`Self::check_name`], without the notes, which would bury the plan of a team file.
+    pub(super) async fn check_listed_name(&self, steps: &Steps<'_>) -> Result<(), Refusal> {
+        let path = &self.path;
+        self.check_api_path(steps).await?;
+        self.check_spelling(steps).await?;
+        if !path.ends_with('/') && self.kinds(steps).await == Some((false, true)) {
+            return Err(Refusal::malformed(format!("`{path}` is a folder: write `{path}/` for everything in it")));
+        }
+        Ok(())
+    }
+
+    /// Whether the caller sees a secret of this name, and whether a folder. `None` for a mount or a role.
+    async fn kinds(&self, steps: &Steps<'_>) -> Option<(bool, bool)> {
+        let (folder, name) =
+            self.path.trim_end_matches('/').rsplit_once('/').filter(|_| !self.mount.has_resources())?;
+        let names = names_in(steps, &self.mount, &format!("{folder}/")).await;
+        Some((names.contains(name), names.contains(&format!("{name}/"))))
     }
 
     /// Refuses a placeholder, and a path that no entry can name.
@@ -120,13 +132,7 @@ impl Target {
 
     /// Adds the slash, if the caller sees a folder of this name and no secret.
     pub(super) async fn add_missing_slash(&mut self, steps: &Steps<'_>) {
-        let (folder, name) = self.path.split_at(self.path.rfind('/').map_or(0, |at| at + 1));
-        if self.mount.has_resources() || name.is_empty() {
-            return;
-        }
-
-        let names = self.names_in(steps, folder).await;
-        if names.contains(&format!("{name}/")) && !names.iter().any(|listed| listed == name) {
+        if !self.path.ends_with('/') && self.kinds(steps).await == Some((false, true)) {
             self.path.push('/');
         }
     }
@@ -138,7 +144,7 @@ impl Target {
             let encloses =
                 |open: char, close: char| name.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
             let is_placeholder = encloses('{', '}') || encloses('<', '>') || name.starts_with('$');
-            if is_placeholder && !self.names_in(steps, &folder).await.iter().any(|listed| listed == name) {
+            if is_placeholder && !names_in(steps, &self.mount, &folder).await.contains(name) {
                 return Err(Refusal::malformed(format!(
                     "an entry takes `{name}` literally, and you see no such name in `{folder}`: \
                      allow each path by itself, or a folder above them"
@@ -148,15 +154,6 @@ impl Target {
         }
 
         Ok(())
-    }
-
-    /// The names that the caller may list in a folder, which begins with the mount.
-    async fn names_in(&self, steps: &Steps<'_>, folder: &str) -> Vec<String> {
-        let route = folder.replacen('/', if self.mount.has_uris() { "/metadata/" } else { "/" }, 1);
-        if steps.require(Operation::List, &route).is_err() {
-            return Vec::new();
-        }
-        steps.list(&route).await.unwrap_or_default()
     }
 
     /// Refuses a path that has no URI, and names the nearest folder that has one.
@@ -190,7 +187,7 @@ impl Target {
         let (first, rest) = self.path.split_once('/')?.1.split_once('/')?;
         let is_api_path = matches!(first, "data" | "metadata")
             && self.mount.has_uris()
-            && !self.names_in(steps, mount).await.contains(&format!("{first}/"));
+            && !names_in(steps, &self.mount, mount).await.contains(&format!("{first}/"));
         is_api_path.then(|| (first, format!("{mount}{rest}")))
     }
 
@@ -227,6 +224,29 @@ impl Target {
         };
         Some(steps.call(EXPLAIN_DECISION.with(&question)).await.ok()?.decision == "allow")
     }
+}
+
+/// Lists the folders of these secrets ahead of their checks. Requests that run together share the wait for the audit.
+pub(crate) async fn list_folders_of(steps: &Steps<'_>, paths: &[&str]) -> Result<(), Refusal> {
+    let tables = steps.context.worker.tables()?;
+    let secrets = paths.iter().filter(|path| !path.ends_with('/') && check_form(path).is_ok());
+    let folders: BTreeSet<_> = secrets.filter_map(|path| path.get(..=path.rfind('/')?)).collect();
+
+    for chunk in Vec::from_iter(folders).chunks(LISTINGS_AT_ONCE) {
+        let listings = chunk.iter().filter_map(|folder| {
+            let mount = tables.mounts.named(folder.split('/').next()?).filter(|mount| mount.has_secrets())?;
+            Some(names_in(steps, mount, folder))
+        });
+        join_all(listings).await;
+        yield_now().await;
+    }
+    Ok(())
+}
+
+/// The names that the caller may list in a folder, which begins with the mount.
+async fn names_in(steps: &Steps<'_>, mount: &Mount, folder: &str) -> Rc<BTreeSet<String>> {
+    let route = folder.replacen('/', if mount.has_uris() { "/metadata/" } else { "/" }, 1);
+    steps.visible_names(&route).await
 }
 
 /// Writes `secret/dev/*` as `secret/dev/`.

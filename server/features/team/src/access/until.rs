@@ -19,6 +19,23 @@ pub(crate) fn parse_or_never(text: &str, now: Timestamp) -> Result<Option<Timest
     if text.trim() == NEVER { Ok(None) } else { parse(text, now).map(Some) }
 }
 
+/// The end in a team file. It may have passed, and is no duration, since each run would move that.
+pub(super) fn parse_fixed(text: &str) -> Result<Timestamp, Refusal> {
+    let text = text.trim();
+    let end = fixed(text).map(|end| Timestamp(0).plus_seconds(end.seconds()));
+    end.ok_or_else(|| Refusal::malformed("`until` must be a date like 2027-03-31, or a time like 2027-03-31T18:00:00Z"))
+}
+
+/// The shortest text that [`parse_fixed`] reads as `end`.
+pub(crate) fn text(end: Timestamp) -> String {
+    let day_before = end.plus_seconds(-DAY_S).rfc3339_seconds();
+    day_before.strip_suffix("T00:00:00Z").map_or_else(|| end.rfc3339_seconds(), str::to_owned)
+}
+
+fn fixed(text: &str) -> Option<Timestamp> {
+    end_of_day(text).or_else(|| Timestamp::parse_rfc3339(text))
+}
+
 /// Like [`parse`], for access so brief that `3m` cannot mean months.
 pub(super) fn parse_brief(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     let text = text.trim();
@@ -29,7 +46,7 @@ pub(super) fn parse_brief(text: &str, now: Timestamp) -> Result<Timestamp, Refus
         let nanos = duration::parse(text).ok()?;
         now.0.checked_add(nanos).map(Timestamp)
     };
-    let Some(end) = end_of_day(text).or_else(|| Timestamp::parse_rfc3339(text)).or_else(after_duration) else {
+    let Some(end) = fixed(text).or_else(after_duration) else {
         return Err(ambiguous(&dates(text)));
     };
 

@@ -35,6 +35,19 @@ pub(crate) fn of(worker: &Worker, party: &Party) -> Result<Option<NewMachine>, R
     Ok(None)
 }
 
+/// Whether two settings admit the same project or service account. The branch, the mount and a cluster do not count.
+pub(crate) fn is_same_caller(one: &NewMachine, other: &NewMachine) -> bool {
+    let system = if one.github.is_some() { System::GitHub } else { System::GitLab };
+    let [issuer, other_issuer] = [one, other].map(|it| it.issuer.as_deref().unwrap_or(system.issuer()));
+
+    one.github == other.github
+        && one.gitlab == other.gitlab
+        && one.kubernetes == other.kubernetes
+        && one.id == other.id
+        && one.pull_requests == other.pull_requests
+        && (issuer == other_issuer || one.kubernetes.is_some())
+}
+
 /// Lets only the jobs of this branch log in with the role of `login`.
 pub(crate) fn set_branch(draft: &mut Draft<'_>, login: &Login, system: System, branch: &str) -> Result<(), Refusal> {
     mounts::ensure_unchanged(draft, &login.mount)?;

@@ -111,11 +111,8 @@ impl<'a> StoredLogin<'a> {
 
         let own = &self.settings;
         Ok(match (method, Method::of(own)?) {
-            (Method::AppRole, Method::AppRole) => true,
-            (Method::Job(job), Method::Job(present)) => {
-                let [issuer, own_issuer] = [wanted, own].map(|it| it.issuer.as_deref().unwrap_or(job.system.issuer()));
-                (&wanted.github, &wanted.gitlab, &job.id, wanted.pull_requests, issuer)
-                    == (&own.github, &own.gitlab, &present.id, own.pull_requests, own_issuer)
+            (Method::AppRole, Method::AppRole) | (Method::Job(_), Method::Job(_)) => {
+                settings::is_same_caller(own, wanted)
             }
             (Method::Pod(pod), Method::Pod(present)) if pod.alias == present.alias => match &wanted.issuer {
                 Some(host) => steps.get(&format!("{}config", mount.path)).await?["data"]["kubernetes_host"] == *host,

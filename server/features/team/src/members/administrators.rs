@@ -1,11 +1,12 @@
 //! Keeps a team from losing its last administrator.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::names::{self, Directory, Kind};
+use keyward_core::pipeline::names::{self, Directory, Kind, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 
 use super::describe;
+use super::roles::Role;
 
 /// Refuses if `leaving` is an administrator, and no other person who can log in is one. `counts_invited` also counts
 /// those who have not accepted their invitation.
@@ -27,8 +28,11 @@ pub(super) async fn require_another(worker: &Worker, leaving: Id, counts_invited
 
 fn is_administrator(worker: &Worker, id: Id, counts_invited: bool) -> Result<bool, Refusal> {
     let Some(party) = names::of_id(worker, id)?.filter(|party| party.kind == Kind::Person) else { return Ok(false) };
-    let member = describe(worker, &party)?;
+    let is_admin = Role::Admin.is_among(&worker.identity_of(id)?.policies);
+    Ok(is_admin && can_log_in(worker, &party, counts_invited)?)
+}
 
-    let can_log_in = !member.blocked && !member.logins.is_empty() && (counts_invited || member.invited_until.is_none());
-    Ok(member.admin && can_log_in)
+pub(crate) fn can_log_in(worker: &Worker, person: &Party, counts_invited: bool) -> Result<bool, Refusal> {
+    let member = describe(worker, person)?;
+    Ok(!member.blocked && !member.logins.is_empty() && (counts_invited || member.invited_until.is_none()))
 }

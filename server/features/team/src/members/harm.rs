@@ -41,6 +41,15 @@ pub(crate) async fn of_leaving(context: &Context<'_>, parties: &[Party]) -> Resu
 
 /// The rotation schedules and the egress rules of folders that apply in the names of these members.
 pub(crate) async fn of_settings(context: &Context<'_>, parties: &[Party]) -> Result<Vec<Finding>, Refusal> {
+    of_some_settings(context, parties, &|_, _, _| true).await
+}
+
+/// Those of them that would stop. `stops` gets the author, the kind, and the path with its mount.
+pub(crate) async fn of_some_settings(
+    context: &Context<'_>,
+    parties: &[Party],
+    stops: &dyn Fn(&Party, SettingKind, &str) -> bool,
+) -> Result<Vec<Finding>, Refusal> {
     let worker = context.worker;
     let mut places = HashMap::new();
     for (at, party) in parties.iter().enumerate() {
@@ -61,6 +70,9 @@ pub(crate) async fn of_settings(context: &Context<'_>, parties: &[Party]) -> Res
     let mut unnamed = BTreeMap::<_, usize>::new();
     for setting in settings::find(worker, &owner_of).await? {
         let Setting { kind, mount, path, owner } = &setting;
+        if !stops(&parties[*owner], *kind, &format!("{}{path}", mount.path)) {
+            continue;
+        }
         if context.authorizer()?.permits_locally(mount, path, &ReadMetadata)? {
             let name = setting.name();
             findings.push(stopped(*kind, &parties[*owner], &name).secret(name));

@@ -12,15 +12,7 @@ const MEMBER_NAME_BYTES_MAX: usize = 64;
 
 /// A new name must mean nobody but the party that is `renamed`, and must not bring the rights of an earlier owner.
 pub(crate) fn check(worker: &Worker, name: &str, renamed: Option<&Party>) -> Result<(), Refusal> {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_valid = name.starts_with(is_plain)
-        && name.ends_with(is_plain)
-        && name.chars().all(|c| is_plain(c) || "-_.".contains(c));
-    if !is_valid || name.len() > MEMBER_NAME_BYTES_MAX {
-        return Err(Refusal::malformed(format!(
-            "a new name has up to {MEMBER_NAME_BYTES_MAX} of a-z and 0-9, with `-`, `_` or `.` between them"
-        )));
-    }
+    check_form(name)?;
 
     let is_other = |found: &Party| {
         let reference = found.reference();
@@ -39,6 +31,20 @@ pub(crate) fn check(worker: &Worker, name: &str, renamed: Option<&Party>) -> Res
         )));
     }
     names::require_no_permit(worker, name)
+}
+
+/// The only check that a name needs which nobody has or had, and which no rule favours.
+pub(crate) fn check_form(name: &str) -> Result<(), Refusal> {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_valid = name.starts_with(is_plain)
+        && name.ends_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || "-_.".contains(c));
+    if !is_valid || name.len() > MEMBER_NAME_BYTES_MAX {
+        return Err(Refusal::malformed(format!(
+            "a new name has up to {MEMBER_NAME_BYTES_MAX} of a-z and 0-9, with `-`, `_` or `.` between them"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses a new group that is probably a typing mistake for one that the caller may change.

@@ -15,8 +15,8 @@ use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use serde_json::{Value, json};
 
+use super::roles::Role;
 use super::{administrators, harm, new_name};
-use crate::admin_policy;
 use crate::steps::Steps;
 
 /// The most groups in one request.
@@ -106,9 +106,8 @@ impl RightsChange {
             }
         }
 
-        if wanted.admin == Some(true) && !worker.tables()?.policies.contains_key(ADMIN_POLICY) {
-            steps.post(&format!("sys/policies/acl/{ADMIN_POLICY}"), &json!({ "policy": admin_policy::text() })).await?;
-            steps.notes.push(format!("wrote the policy `{ADMIN_POLICY}`"));
+        if wanted.admin == Some(true) {
+            Role::Admin.write_policy(steps).await?;
         }
 
         if wanted.auditor == Some(false) && !has_policy(worker, entity, AUDITOR_POLICY)? {
@@ -191,14 +190,8 @@ impl RightsChange {
         result
     }
 
-    /// Writes the auditors' policy on its first use. It may be edited afterwards.
     async fn write_auditor_policy(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
-        if self.auditor == Some(true) && !steps.context.worker.tables()?.policies.contains_key(AUDITOR_POLICY) {
-            let policy = json!({ "policy": include_str!("../auditor_policy.hcl") });
-            steps.post(&format!("sys/policies/acl/{AUDITOR_POLICY}"), &policy).await?;
-            steps.notes.push(format!("wrote the policy `{AUDITOR_POLICY}`"));
-        }
-        Ok(())
+        if self.auditor == Some(true) { Role::Auditor.write_policy(steps).await } else { Ok(()) }
     }
 
     async fn write(&self, steps: &mut Steps<'_>, entity: Id) -> Result<(), Refusal> {

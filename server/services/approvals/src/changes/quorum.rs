@@ -26,7 +26,8 @@ impl Quorum {
         let has_unknown_author = !author.is_human && !context.session()?.token.is_root();
         let quorum = Self { is_sensitive, has_unknown_author, limit: QuorumLimit::default() };
 
-        let wanted = quorum.needed(&Settings::of(context.worker)?);
+        let settings = Settings::of(context.worker)?;
+        let wanted = if settings.is_on() { quorum.needed(&settings) } else { 0 };
         Ok(Self { limit: QuorumLimit::of(context.worker, &author, wanted).await?, ..quorum })
     }
 

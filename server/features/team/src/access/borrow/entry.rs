@@ -7,23 +7,21 @@ use std::collections::BTreeMap;
 use keyward_api::team::for_purposes;
 use keyward_approvals::{Person, State};
 use keyward_cedar::{Document, Language};
-use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::summary::{Parties, Sentence};
 use keyward_core::tables::mounts;
-use keyward_core::tables::rules::change::{self, Edit, VersionInfo};
-use keyward_core::tables::rules::rows::{self, DocumentEntry, Origin, Text};
-use keyward_model::event::EventKind;
+use keyward_core::tables::rules::change::{self, Edit};
+use keyward_core::tables::rules::rows::{self, DocumentEntry, Text};
 use keyward_model::{Id, Timestamp};
 use keyward_notifications::enqueue;
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
 use super::Borrowing;
-use crate::access::entries_of;
 use crate::access::rule::{self, Rule};
 use crate::access::target::Target;
+use crate::access::{entries_of, version};
 
 /// The most ended entries that are removed with a new one.
 const ENDED_REMOVED_MAX: usize = 100;
@@ -68,7 +66,7 @@ impl<'t> NewEntry<'t> {
         let until = borrowing.terms.end(context.worker.app.barrier.effective_now());
         let mut rule = Rule::new(holder, target, Some(until));
         rule.limit_to(&borrowing.terms.purposes);
-        let name = rule::document_named_after(context, &borrowing.id)?;
+        let name = rule::document_named_after(context.worker, &borrowing.id)?;
         let document = Document { name: name.clone(), language: Language::Json, text: rule.text()? };
 
         let tables = context.worker.tables()?;
@@ -111,21 +109,11 @@ pub(super) fn remove(
 /// The removal of what the person borrowed before. A job must not do this, because each new version of the rules
 /// changes what a rollback undoes.
 async fn ended_entries(context: &Context<'_>, holder: Id) -> Result<BTreeMap<String, Edit>, Refusal> {
-    let worker = context.worker;
-    let own = entries_of(worker, &format!("id:{holder}")).await?.entries;
-    let tables = worker.tables()?;
+    let own = entries_of(context.worker, &format!("id:{holder}")).await?.entries;
 
-    let mut edits = BTreeMap::new();
-    for entry in own.into_iter().filter(|entry| entry.expired) {
-        // An entry that `allow` made is named after its rule, and stays until an administrator removes it.
-        if let Some(rule) = Rule::stored(worker, &tables, &entry.document)?
-            && rule.document_name(context)? != entry.document
-            && edits.len() < ENDED_REMOVED_MAX
-        {
-            edits.insert(entry.document, Edit::Remove);
-        }
-    }
-    Ok(edits)
+    // An entry that `allow` made stays until an administrator removes it.
+    let ended = own.into_iter().filter(|entry| entry.expired && entry.borrowed);
+    Ok(ended.take(ENDED_REMOVED_MAX).map(|entry| (entry.document, Edit::Remove)).collect())
 }
 
 /// Says in the request's audit record who gains or loses what.
@@ -150,7 +138,6 @@ fn describe(
     Ok(())
 }
 
-/// Writes the next version of the rules. An entry only permits, so it fits whichever version is active.
 fn activate(
     context: &Context<'_>,
     draft: &mut Draft<'_>,
@@ -159,22 +146,7 @@ fn activate(
     edits: &BTreeMap<String, Edit>,
     title: &str,
 ) -> Result<(), Refusal> {
-    let info = VersionInfo {
-        by: context.session()?.token.display_name.clone(),
-        origin: Origin::Draft(borrowing.id.clone()),
-        reason: Some(format!("{title}: {}", borrowing.requester.short_name())),
-    };
-    let active = rows::head(draft)?.version;
-    let version = change::apply(draft, active, edits, &info)?;
-    let name = format!("pv_{}", version.number);
-
-    // Watchers decide their rights again after this record.
-    let mut record: AuditContext = context.audit().borrow().clone();
-    record.set(EventKind::PolicyActivated, "policy_activate", "system");
-    record.object = Some("rules");
-    record.changed = Some(Box::new(version.hashes()));
-    record.details.get_or_insert_default().policy_version = Some(name.clone().into());
-    context.add_audit_record(record);
-
+    let reason = format!("{title}: {}", borrowing.requester.short_name());
+    let name = version::write(context, draft, edits, &borrowing.id, reason)?;
     enqueue(draft, &borrowing.notification("policy.activated", title).field("version", name).field("by", &by.name))
 }

@@ -1,0 +1,298 @@
+//! Plans the people and machines: adds the new ones, compares the logins of the others, and disables those that a file lacks.
+
+use std::collections::HashSet;
+
+use keyward_api::team::{NewMachine, NewPerson};
+use keyward_core::error::Refusal;
+use keyward_core::identity::sender::Binding;
+use keyward_core::pipeline::names::Kind;
+use keyward_core::pipeline::passes_on;
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_model::Id;
+use keyward_model::text::quoted;
+use serde_json::json;
+use tokio::task::coop::consume_budget;
+
+use super::{Action, Change, Gain, Holder, Planner};
+use crate::file::roster::Known;
+use crate::file::text::{Line, TeamFile, at_line, on_line};
+use crate::machines::ci::DEFAULT_BRANCH;
+use crate::machines::{Method, settings};
+use crate::members::new_name;
+use crate::sso::{self, ProviderLogin};
+
+/// The meaning of a name in `[people]` or `[machines]`.
+enum Declared<'p> {
+    New,
+    Existing(&'p Known),
+    /// It was ended by hand, and stays so.
+    Skipped,
+}
+
+impl<'p> Planner<'p, '_> {
+    pub(super) async fn members(&mut self, file: &TeamFile, address: Option<&str>) -> Result<(), Refusal> {
+        let mut logins = HashSet::new();
+        for line in &file.people {
+            consume_budget().await;
+            match self.declare(line.number, &line.value.name, Kind::Person)? {
+                Declared::New => self.add_person(line, &mut logins).await.map_err(on_line(line.number))?,
+                Declared::Existing(known) => self.compare_person(line, known)?,
+                Declared::Skipped => {}
+            }
+        }
+
+        for line in &file.machines {
+            consume_budget().await;
+            match self.declare(line.number, &line.value.name, Kind::Machine)? {
+                Declared::New => self.add_machine(line, address, &mut logins).await.map_err(on_line(line.number))?,
+                Declared::Existing(known) => self.compare_machine(line, known).map_err(on_line(line.number))?,
+                Declared::Skipped => {}
+            }
+        }
+
+        let roster = self.roster;
+        for known in roster.parties.iter().filter(|known| known.is_managed) {
+            consume_budget().await;
+            if !self.listed.contains(&known.id) {
+                self.disable(known)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the name of a new member or group as the single commands do, and gives it an id.
+    pub(super) async fn add_name(&mut self, name: &str, kind: Kind) -> Result<Holder, Refusal> {
+        if self.is_in_use(name).await? {
+            new_name::check(self.worker, name, None)?;
+        } else {
+            new_name::check_form(name)?;
+        }
+
+        let id = Id::random(self.worker.app.barrier.entropy());
+        let holder = Holder { id, name: name.to_owned(), kind, is_ended: false };
+        if self.absent.insert(name.to_owned(), Some(holder.clone())).is_some() {
+            return Err(Refusal::malformed(format!("`{name}` is already the name of a person or machine")));
+        }
+        Ok(holder)
+    }
+
+    async fn is_in_use(&mut self, name: &str) -> Result<bool, Refusal> {
+        if self.names_in_use.is_none() {
+            self.names_in_use = Some(self.roster.names_in_use(self.worker).await?);
+        }
+        Ok(self.names_in_use.as_ref().is_some_and(|all| all.contains(&name.to_lowercase())))
+    }
+
+    fn declare(&mut self, line: usize, name: &str, kind: Kind) -> Result<Declared<'p>, Refusal> {
+        let Some(known) = self.only(line, name, Some(kind))? else {
+            let former = self.roster.once_named(name).filter(|_| self.roster.named(name, None).is_empty());
+            let Some(id) = former else { return Ok(Declared::New) };
+
+            // A member who was renamed is not missing from the file.
+            let renamed = self.former(name, id);
+            self.listed.extend(renamed.as_ref().map(|holder| holder.id));
+            self.absent.insert(name.to_lowercase(), renamed);
+            return Ok(Declared::Skipped);
+        };
+
+        self.listed.insert(known.id);
+        if let Some(end) = known.end {
+            self.skip(&known.party.name, end);
+            return Ok(Declared::Skipped);
+        }
+
+        if known.is_unlisted {
+            let text = format!("enable the {} `{}` again", kind.name(), known.party.name);
+            let path = self.entity_path(&self.holder_of(known));
+            self.push(Change::new(Action::Enable(known.id), Gain::Membership, text).at(path), &[known.id]);
+        }
+        Ok(Declared::Existing(known))
+    }
+
+    fn disable(&mut self, known: &Known) -> Result<(), Refusal> {
+        let party = &known.party;
+        if party.disabled {
+            self.unlisted.extend(known.is_unlisted.then_some(known.id));
+            return Ok(());
+        }
+        if self.is_caller(known.id)? {
+            self.spared = Some(known.id);
+            self.plan.skipped.insert(format!("the file lacks `{}`, but does not disable its own caller", party.name));
+            return Ok(());
+        }
+
+        let holder = self.holder_of(known);
+        let name = quoted(&holder.name);
+        let command = if party.kind == Kind::Machine || known.end.is_some() {
+            format!("{} remove {name}", holder.command())
+        } else {
+            format!("keyward offboard {name}")
+        };
+        self.plan.next_steps.push(command.clone());
+        self.unlisted.insert(known.id);
+
+        let text = format!("disable the {} `{}`", party.kind.name(), party.name);
+        let change = Change::new(Action::Disable(known.id), Gain::None, text).at(self.entity_path(&holder));
+        self.push(Change { revocation: Some(command), ..change }, &[]);
+        Ok(())
+    }
+
+    async fn add_person(&mut self, line: &Line<NewPerson>, logins: &mut HashSet<String>) -> Result<(), Refusal> {
+        let person = &line.value;
+        let name = &person.name;
+        let holder = self.add_name(name, Kind::Person).await?;
+
+        let mut text = format!("add the person `{name}`");
+        if let Some(address) = &person.sso {
+            let login = ProviderLogin::at(self.steps, address, person.mount.as_deref())?;
+            if self.is_in_use(address).await? {
+                sso::check_free(self.steps, name, &login.mount, address)?;
+            }
+            claim(logins, format!("{}{address}", login.mount.path))?;
+            text += &format!(", who logs in as `{address}` at {}", login.mount.path);
+        } else {
+            self.plan.next_steps.push(format!("keyward people invite {name}"));
+        }
+
+        let action = Action::AddPerson(holder.id, Box::new(Line { number: line.number, value: person.clone() }));
+        let change = Change::new(action, Gain::Newcomer, text).at(self.entity_path(&holder));
+        self.push(Change { bound: json!(person).to_string().into_bytes(), ..change }, &[]);
+        Ok(())
+    }
+
+    /// A file without `sso` says nothing about the login, so that a person can be moved by hand.
+    fn compare_person(&mut self, line: &Line<NewPerson>, known: &Known) -> Result<(), Refusal> {
+        let Some(address) = &line.value.sso else { return Ok(()) };
+        let aliases = self.roster.directory.members.get(&known.id).map(|it| it.aliases.as_slice()).unwrap_or_default();
+        if ProviderLogin::find(self.worker, &known.party, address, &|_| true)?.is_some() {
+            return Ok(());
+        }
+
+        let name = &known.party.name;
+        let command = format!("keyward people change {} -sso={}", quoted(name), quoted(address));
+        let message = at_line(line.number, format!("`{name}` has another login: correct the file, or run `{command}`"));
+
+        // The provider may have changed the address of an account that is in use.
+        if known.is_managed && aliases.iter().any(|alias| alias.is_at_provider() && !alias.is_unused()) {
+            self.plan.skipped.insert(message);
+        } else {
+            self.plan.refusals.push(message);
+        }
+        Ok(())
+    }
+
+    async fn add_machine(
+        &mut self,
+        line: &Line<NewMachine>,
+        address: Option<&str>,
+        logins: &mut HashSet<String>,
+    ) -> Result<(), Refusal> {
+        let mut machine = line.value.clone();
+        let name = &line.value.name;
+        let holder = self.add_name(name, Kind::Machine).await?;
+
+        let mut text = format!("add the machine `{name}`");
+        let mut command = "lines";
+        match Method::of(&line.value)? {
+            Method::AppRole => command = "rotate",
+            Method::Job(job) => {
+                address.unwrap_or_default().clone_into(&mut machine.address);
+                let when =
+                    job.branch.map_or_else(|| "for pull requests".to_owned(), |it| format!("on the branch {it}"));
+                text += &format!(", for the jobs of {} {} (id {}) {when}", job.system.field(), job.project, job.id);
+            }
+            Method::Pod(pod) => {
+                claim(logins, format!("{} {}", machine.mount.as_deref().unwrap_or_default(), pod.alias))?;
+                text += &format!(", for the pods of {}", pod.alias);
+            }
+        }
+        if let Some(issuer) = &machine.issuer {
+            text +=
+                &format!(", from {issuer}{}", if machine.issuer_ca.is_some() { " with a CA of its own" } else { "" });
+        } else if machine.issuer_ca.is_some() {
+            text += ", with a CA of its own for the issuer";
+        }
+        if let Some(mount) = &machine.mount {
+            text += &format!(", at auth/{mount}");
+        }
+        self.plan.next_steps.push(format!("keyward machine {command} {name}"));
+
+        let bound = json!(machine).to_string().into_bytes();
+        let action = Action::AddMachine(holder.id, Box::new(Line { number: line.number, value: machine }));
+        let change = Change::new(action, Gain::Newcomer, text).at(self.entity_path(&holder));
+        self.push(Change { bound, ..change }, &[]);
+        Ok(())
+    }
+
+    fn compare_machine(&mut self, line: &Line<NewMachine>, known: &Known) -> Result<(), Refusal> {
+        let wanted = &line.value;
+        let name = &known.party.name;
+        let anew = format!("correct the file, or run `keyward machine remove {}` and add it by hand", quoted(name));
+        let stored = settings::of(self.worker, &known.party)?;
+        let is_at =
+            |path: &str| known.party.logins.iter().any(|it| auth_mount_name(&it.mount) == path.trim_matches('/'));
+        let is_same = settings::is_same_caller(stored.as_ref().unwrap_or(&NewMachine::default()), wanted)
+            && wanted.mount.as_deref().is_none_or(is_at);
+        if !is_same && stored.is_none() && known.is_managed {
+            self.plan.skipped.insert(at_line(line.number, format!("`{name}` has lost its role: {anew}")));
+            return Ok(());
+        }
+        if !is_same {
+            self.plan.refusals.push(at_line(line.number, format!("`{name}` logs in another way: {anew}")));
+            return Ok(());
+        }
+        if !known.is_managed {
+            return Ok(());
+        }
+
+        let stored = stored.unwrap_or_default();
+        if wanted.id.is_some()
+            && stored.issuer_ca.as_deref().map(str::trim) != wanted.issuer_ca.as_deref().map(str::trim)
+        {
+            let text = format!("`{name}` has another `issuer_ca`, which only the `config` of its auth method changes");
+            self.plan.skipped.insert(at_line(line.number, text));
+        }
+
+        let present = stored.branch;
+        if present != wanted.branch {
+            self.compare_branch(wanted, known, present.as_deref().unwrap_or(DEFAULT_BRANCH))?;
+        }
+
+        let path = self.entity_path(&self.holder_of(known));
+        let binds = self.roster.entity(known.id).is_some_and(|it| it.metadata.contains_key(Binding::REQUIRED_KEY));
+        if binds != wanted.bind {
+            let gain = if wanted.bind { Gain::None } else { Gain::Membership };
+            let text =
+                format!("{} `{name}` log in without binding its token", if binds { "let" } else { "no longer let" });
+            self.push(Change::new(Action::Bind(known.id, wanted.bind), gain, text).at(path.clone()), &[known.id]);
+        }
+        if passes_on::is_set(self.worker, known.id)? != wanted.passes_on {
+            let text = format!(
+                "note that `{name}` {} values on",
+                if wanted.passes_on { "passes" } else { "no longer passes" }
+            );
+            self.push(Change::new(Action::PassOn(known.id, wanted.passes_on), Gain::None, text).at(path), &[]);
+        }
+        Ok(())
+    }
+
+    fn compare_branch(&mut self, wanted: &NewMachine, known: &Known, present: &str) -> Result<(), Refusal> {
+        let Method::Job(job) = Method::of(wanted)? else { return Ok(()) };
+        let Some(branch) = job.branch.filter(|branch| *branch != present) else { return Ok(()) };
+        let Some(login) = known.party.logins.iter().find(|login| login.mount.type_name() == "jwt") else {
+            return Ok(());
+        };
+
+        let text = format!("let `{}` log in on the branch {branch}, in place of {present}", known.party.name);
+        let path = format!("{}role/{}", login.mount.path, login.role.as_deref().unwrap_or_default());
+        let action = Action::Branch(login.clone(), job.system, branch.to_owned());
+        self.push(Change::new(action, Gain::Membership, text).at(path), &[known.id]);
+        Ok(())
+    }
+}
+
+/// Refuses a login that an earlier line has given to another new member.
+fn claim(logins: &mut HashSet<String>, mut login: String) -> Result<(), Refusal> {
+    login.make_ascii_lowercase();
+    if logins.insert(login) { Ok(()) } else { Err(Refusal::malformed("the file gives this login to two members")) }
+}
