@@ -80,6 +80,18 @@ pub struct Member {
     pub fallback: Option<Fallback>,
 }
 
+impl Member {
+    /// The last use of each secret id, in words for people. Several are told apart by the time at which they were made.
+    pub fn secret_id_uses(&self) -> Vec<String> {
+        let describe = |it: &SecretIdUse| {
+            let used = it.last_used.as_deref().unwrap_or("no use recorded");
+            if self.secret_ids.len() == 1 { used.to_owned() } else { format!("{used} (made {})", it.created) }
+        };
+        let total = self.secret_ids_total.map(|total| format!("{total} in all"));
+        self.secret_ids.iter().map(describe).chain(total).collect()
+    }
+}
+
 /// The life of one secret id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
