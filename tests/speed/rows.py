@@ -159,13 +159,13 @@ def edit(path: str, data: dict[str, str]) -> dict[str, Any]:
     return {"op": "edit", "uri": uri(path), "variables": {name: {"value": value} for name, value in data.items()}}
 
 
-def bulk(node: Node, *operations: dict[str, Any]) -> Request:
+def bulk(node: Node, *operations: dict[str, Any], force: bool = False) -> Request:
     """The status is 200 even if an operation has failed."""
 
     def has_done_all(body: Any) -> bool:
         return [result["status"] for result in body["results"]] == ["done"] * len(operations)
 
-    return node.post("bulk", {"operations": operations}, has_done_all)
+    return node.post("bulk", {"operations": operations, "force": force}, has_done_all)
 
 
 def edited_secret(node: Node, size: int) -> str:

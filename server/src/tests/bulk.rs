@@ -1,4 +1,5 @@
 mod evidence;
+mod outcomes;
 mod pruning;
 mod random_verbs;
 mod variables;
@@ -28,7 +29,7 @@ async fn batch(worker: &Rc<Worker>, token: &str, operations: &[Value], more: Val
     send_request(worker, token, "POST", "bulk", &body.to_string()).await
 }
 
-/// The results of an accepted batch, without the common members.
+/// The results of an accepted batch, without the common members and the outcomes.
 async fn results(worker: &Rc<Worker>, operations: &[Value], more: Value) -> Vec<Value> {
     let (status, body) = batch(worker, "root", operations, more).await;
     assert_eq!(status, 200, "{body}");
@@ -36,7 +37,7 @@ async fn results(worker: &Rc<Worker>, operations: &[Value], more: Value) -> Vec<
     for (index, (result, operation)) in results.iter_mut().zip(operations).enumerate() {
         let result = result.as_object_mut().unwrap();
         assert_eq!((result.remove("index"), result.remove("op")), (Some(json!(index)), Some(operation["op"].clone())));
-        result.retain(|name, _| !["title", "detail"].contains(&name.as_str()));
+        result.retain(|name, _| !["title", "detail", "keys"].contains(&name.as_str()));
     }
     results
 }
@@ -317,7 +318,7 @@ fn a_move_takes_the_settings_or_names_those_that_it_left() {
             send_request(worker, "root", method, &format!("secret/metadata/{path}"), body).await.1["data"].clone()
         };
         let moved = |from: &str, to: &str| [json!({ "op": "move", "from": uri(from), "to": uri(to) })];
-        let writes: Vec<_> = (0..12).map(|number| set("a", json!("x"), json!(number))).collect();
+        let writes: Vec<_> = (0..12).map(|number| set("a", json!(format!("x{number}")), json!(number))).collect();
         results(worker, &writes[..1], json!({})).await;
         let settings =
             r#"{"max_versions":20,"cas_required":true,"metadata_cas_required":true,"delete_version_after":"1h"}"#;

@@ -187,7 +187,10 @@ fn full_secret_lifecycle() {
     let point = |version: u64, expected: Value| json!({ "version": version, "expectedPreviousVersion": expected });
     server.expect_status(200, "POST", &format!("{secret}/aliases/next"), &point(2, Value::Null));
     assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db?alias=next", &Value::Null)["version"], 2);
-    let moved = server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
+    let mut promotion = point(2, json!(1));
+    server.expect_problem("NEEDS_FORCE", "POST", &format!("{secret}/aliases/current"), &promotion);
+    promotion["force"] = json!(["drops"]);
+    let moved = server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &promotion);
     assert_eq!(moved["version"], 2);
     assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db", &Value::Null)["version"], 2);
     let mismatch =
@@ -682,8 +685,8 @@ fn versions_record_who_created_deleted_and_destroyed_them() {
         "secrets/{}",
         server.expect_status(201, "POST", "secrets", &new_secret("who"))["secretId"].as_str().unwrap()
     );
-    let write = |token, expected| {
-        let body = json!({ "value": "x", "status": "CURRENT", "expected_version": expected });
+    let write = |token, expected: u64| {
+        let body = json!({ "value": format!("x{expected}"), "status": "CURRENT", "expected_version": expected });
         let got = server.call(token, "POST", &format!("{secret}/versions"), &body);
         assert_eq!(got.status, 201, "{}", got.body);
     };

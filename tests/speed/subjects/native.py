@@ -94,7 +94,7 @@ def _(node: Node, size: int) -> Jobs:
 
 @own_row("native: erase a value", "versions", 4, 40, jobs_max=3)
 def _(node: Node, size: int) -> Jobs:
-    return lambda: bulk(node, {"op": "erase", "uri": uri(secret(node, variables(7), size)), "key": KEY})
+    return lambda: bulk(node, {"op": "erase", "uri": uri(secret(node, variables(7), size)), "key": KEY}, force=True)
 
 
 def grant_request(path: str) -> dict[str, Any]:

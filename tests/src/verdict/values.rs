@@ -438,7 +438,7 @@ fn copy(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
     let to = uri(&history.new_path("~-kv/data"));
     let operation =
         json!({ "op": "copy", "from": from, "to": to, "all_versions": history.toss() && !is_in_store(&from) });
-    let request = Request::post(token, "bulk", json!({ "operations": [operation] }));
+    let request = Request::post(token, "bulk", json!({ "operations": [operation], "force": true }));
     history.values.note_outcome(&source, request.send(api)).map(drop)
 }
 

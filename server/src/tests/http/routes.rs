@@ -39,6 +39,7 @@ fn full_secret_lifecycle_by_uri() {
         for (method, target, body, status, expected) in [
             ("POST", "", json!({ "uri": URI, "value": { "a": "1" } }), 200, json!({ "uri": URI, "version": 1 })),
             ("POST", "/", json!({ "uri": key, "value": "2" }), 200, json!({ "uri": key, "version": 2 })),
+            ("POST", "/", json!({ "uri": key, "value": "2" }), 200, json!({ "unchanged": true, "version": 2 })),
             (
                 "GET",
                 &format!("/value?uri={name}"),
@@ -75,9 +76,23 @@ fn full_secret_lifecycle_by_uri() {
             ("DELETE", &format!("?uri={name}"), json!(null), 204, json!(null)),
             ("GET", &format!("/value?uri={name}"), json!(null), 410, json!({ "code": "SECRET_VERSION_DELETED" })),
             ("POST", "/undelete", json!({ "uri": URI, "versions": [2] }), 204, json!(null)),
-            ("POST", "/destroy-versions", json!({ "uri": URI, "versions": [1] }), 204, json!(null)),
+            (
+                "POST",
+                "/destroy-versions",
+                json!({ "uri": URI, "versions": [1] }),
+                409,
+                json!({ "code": "NEEDS_FORCE" }),
+            ),
+            (
+                "POST",
+                "/destroy-versions",
+                json!({ "uri": URI, "versions": [1], "force": ["mistake"] }),
+                204,
+                json!(null),
+            ),
             ("GET", &format!("/metadata/detail?uri={name}"), json!(null), 200, json!({ "uri": URI })),
-            ("DELETE", &format!("?uri={name}&destroy=true"), json!(null), 204, json!(null)),
+            ("DELETE", &format!("?uri={name}&destroy=true"), json!(null), 409, json!({ "code": "NEEDS_FORCE" })),
+            ("DELETE", &format!("?uri={name}&destroy=true&force=erases"), json!(null), 204, json!(null)),
             ("GET", &format!("/metadata?uri={name}"), json!(null), 404, json!({ "code": "SECRET_NOT_FOUND" })),
         ] {
             let (was, response) = call(worker, "root", method, target, body).await;
@@ -199,7 +214,8 @@ fn only_a_development_server_writes_yaml_and_shows_its_audit() {
                 return;
             }
             assert_eq!((write("app#user", json!("hunter2")).await, write("new#k", json!("1")).await), (200, 200));
-            assert_eq!((write("app#port", json!(1)).await, write("app", json!({})).await), (400, 400));
+            assert_eq!((write("app#port", json!(1)).await, write("app", json!({})).await), (400, 409));
+            assert_eq!(api("POST", "", json!({ "uri": "yaml://dev/app", "value": {}, "force": true })).await.0, 400);
             assert_eq!(post("dev/data/app", json!({ "data": { "a": "b" }, "options": { "cas": 0 } })).await.0, 400);
             let set_key = async |key: &str| {
                 let operation = json!({ "op": "set", "uri": format!("yaml://dev/new#{key}"), "value": "v", "expected_version": null });
@@ -208,7 +224,8 @@ fn only_a_development_server_writes_yaml_and_shows_its_audit() {
             tokio::join!(set_key("a"), set_key("b"));
             assert_eq!(api("DELETE", "?uri=yaml://dev/new%23k", Value::Null).await.0, 204);
             assert_eq!(api("GET", "?uri=yaml://dev/new", Value::Null).await.1["data"], json!({ "a": "v", "b": "v" }));
-            assert_eq!(api("DELETE", "?uri=yaml://dev/new", Value::Null).await.0, 204);
+            assert_eq!(api("DELETE", "?uri=yaml://dev/new", Value::Null).await.0, 409);
+            assert_eq!(api("DELETE", "?uri=yaml://dev/new&force=erases", Value::Null).await.0, 204);
 
             let (status, audit) = api("GET", "/audit?limit=2", Value::Null).await;
             let shown = audit["records"].as_array().unwrap().iter();

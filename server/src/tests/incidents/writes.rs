@@ -18,7 +18,7 @@ fn a_writer_knows_only_the_values_that_she_gave() {
     for (method, path, body, known) in [
         ("POST", "bulk", edit(json!({ "LOG_LEVEL": { "value": "debug" } })), &[][..]),
         ("POST", "bulk", edit(json!({ "token": { "remove": true } })), &[]),
-        ("POST", "bulk", edit(json!({ "token": { "generate": {} } })), &[]),
+        ("POST", "bulk", edit(json!({ "token": { "generate": {}, "overwrite": true } })), &[]),
         ("POST", "bulk", edit(json!({ "token": { "value": "tk-9Ld5cX2r" } })), &["token"]),
         ("PATCH", DATA, json!({ "data": { "LOG_LEVEL": "debug", "token": null } }), &[]),
         ("PATCH", DATA, json!({ "data": { "token": "tk-9Ld5cX2r" } }), &["token"]),

@@ -46,7 +46,12 @@ fn pending_version_needs_no_expectation_and_a_read_has_path_and_value() {
         assert_eq!((&read["path"], read.get("expiresAt")), (&json!("payments/stripe-api-key"), Some(&Value::Null)));
         assert_eq!((&read["value"], &read["data"]), (&json!("sk \"1\""), &json!({ "value": "sk \"1\"" })));
         for value in [json!({ "value": "a", "zone": "b" }), json!({ "values": "a" }), json!({})] {
-            root(201, &versions, json!({ "value": value, "status": "CURRENT", "expected_version": null })).await;
+            root(
+                201,
+                &versions,
+                json!({ "value": value, "status": "CURRENT", "expected_version": null, "force": ["drops"] }),
+            )
+            .await;
             assert_eq!(root(200, get, Value::Null).await.get("value"), None);
         }
     });

@@ -52,7 +52,13 @@ fn secrets() {
     assert_eq!(api.call("listKeyClasses", &json!({}))["data"]["corrections"][0]["name"], "THEME");
     let removal = json!({ "alias": "next", "expectedVersion": 2, "If-Match": format!("\"{}\"", moved["revision"]) });
     api.call("removeAlias", &with(&id, &removal));
-    api.call("setAlias", &alias("current", json!({ "version": 2, "expectedPreviousVersion": 1, "demote": "disable" })));
+    api.call(
+        "setAlias",
+        &alias(
+            "current",
+            json!({ "version": 2, "expectedPreviousVersion": 1, "demote": "disable", "force": ["drops"] }),
+        ),
+    );
 
     api.call("enableVersion", &version(1));
     api.call("deleteVersion", &version(1));
@@ -167,7 +173,7 @@ fn events() {
     api.call("revokeGrant", &json!({ "grantId": grant["grant_id"] }));
     api.post("rotate", &json!({ "uri": URI, "value": "second" }));
     api.set_up("secret/data/prod/last", &json!({ "data": { "a": "b" } }));
-    api.call("delete", &json!({ "uri": format!("{FOLDER}last"), "destroy": true }));
+    api.call("delete", &json!({ "uri": format!("{FOLDER}last"), "destroy": true, "force": true }));
 
     let mut types = Vec::new();
     for line in BufReader::new(stream).lines().map(Result::unwrap) {

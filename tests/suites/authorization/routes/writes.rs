@@ -50,7 +50,8 @@ fn kv_writes() -> Vec<Route> {
 fn native_writes() -> Vec<Route> {
     let by_id = |verb: &'static str, path: &'static str, body: Option<Value>, action, check| {
         let request = move |secret: &Target, _: &Target| {
-            let request = Request::new(verb, format!("secrets/{}{path}", secret.id));
+            // With `force`, only a lack of rights stops a change.
+            let request = Request::new(verb, format!("secrets/{}{path}", secret.id)).header("Keyward-Force", "true");
             body.iter().fold(request, Request::json)
         };
         Route::new(format!("native {verb} <id>{path}"), OWN_KV2, action, request, check)
@@ -216,13 +217,19 @@ fn api_writes() -> Vec<Route> {
         let request = move |secret: &Target, _: &Target| {
             let mut body = body.clone();
             body["uri"] = json!(secret.uri() + &key);
+            if body.get("owner").is_none() {
+                body["force"] = json!(true);
+            }
             Request::post(format!("/api/secrets{path}"), &body)
         };
         Route::new(format!("api {name}"), mounts, action, request, check)
     };
     let delete = |name: &str, action, destroy: &'static str, check| {
         let request = move |secret: &Target, _: &Target| {
-            Request::new("DELETE", "/api/secrets").query("uri", &secret.uri()).query("destroy", destroy)
+            Request::new("DELETE", "/api/secrets")
+                .query("uri", &secret.uri())
+                .query("destroy", destroy)
+                .query("force", "true")
         };
         Route::new(format!("api {name}"), OWN_KV2, action, request, check)
     };

@@ -96,7 +96,9 @@ impl<'a> AuthorizedCopy<'a> {
     /// The stance of the write. A caller who states the version of the destination means to replace all of it.
     fn stance(&self) -> Stance {
         let names_all = self.copy.expected.is_some_and(|number| number > 0);
-        self.judge.of(Intent { names_all, ..Intent::of_copy(&self.read) })
+        // Another store gets the labels in a second write, which belongs to the first.
+        let keeps_version = self.copy.custom_metadata && !self.write.mount().is_local();
+        self.judge.of(Intent { names_all, keeps_version, ..Intent::of_copy(&self.read) })
     }
 
     async fn rehearse_write(&self, rehearsal: &mut Rehearsal) -> Result<Verdict, Refusal> {
@@ -241,7 +243,6 @@ impl<'a> AuthorizedCopy<'a> {
             let is_new = numbers.first() == Some(&1);
             let sent = SecretStore::send_labels(&self.write, &history.labels, is_new).await;
             SecretStore::record_sent(&self.write, sent).await.map_err(|refusal| failed(refusal, &numbers))?;
-            is_unchanged = false;
         }
 
         self.write.audit().borrow_mut().version = numbers.last().copied();

@@ -39,6 +39,26 @@ fn every_verb_works_in_an_external_store() {
 }
 
 #[test]
+fn a_change_in_an_external_store_is_judged_like_a_local_one() {
+    with_external_store(async |worker, store| {
+        store.post("secret/data/app", r#"{"data":{"API_KEY":"first-key","PORT":"80"}}"#);
+        let send = async |value: Value, force: Value| {
+            let set =
+                json!({ "op": "set", "uri": "openbao+kv2://legacy/app", "value": value, "expected_version": null });
+            post(worker, "bulk", &json!({ "operations": [set], "force": force })).await.1
+        };
+
+        let same = send(json!({ "API_KEY": "first-key", "PORT": "80" }), json!(false)).await["results"][0].take();
+        assert_eq!((&same["unchanged"], &same["version"]), (&json!(true), &json!(1)), "{same}");
+        let refusal = send(json!({ "PORT": "81" }), json!(false)).await;
+        assert_eq!(refusal["findings"][0]["variable"], "API_KEY", "{refusal}");
+
+        let done = send(json!({ "PORT": "81" }), json!(["drops"])).await["results"][0].take();
+        assert_eq!((&done["version"], &done["keys"]["findings"]), (&json!(2), &refusal["findings"]), "{done}");
+    });
+}
+
+#[test]
 fn edits_leave_the_number_of_versions_to_the_owner_of_the_store() {
     with_external_store(async |worker, store| {
         store.post("secret/metadata/chosen", r#"{"max_versions":20}"#);

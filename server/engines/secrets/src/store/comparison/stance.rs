@@ -186,7 +186,10 @@ impl Judge {
             Change::Patch { .. } | Change::SetKeys { .. } => true,
             Change::AddVersions(versions) => {
                 let has_labels = versions.labels.as_ref().is_some_and(|it| *it != before.record.custom_metadata);
-                versions.values.len() == 1 && !versions.keep_numbers && versions.expiries.is_empty() && !has_labels
+                // The write refuses a destination of a lower class, whatever its value.
+                let is_allowed = versions.classification <= before.record.attributes.classification;
+                let is_single = versions.values.len() == 1 && !versions.keep_numbers;
+                is_single && is_allowed && versions.expiries.is_empty() && !has_labels
             }
             _ => false,
         };

@@ -117,22 +117,30 @@ impl Comparison<'_> {
     /// The copied credentials that get new readers. Those of a later stage go into the outcome instead.
     pub(super) fn exposed(&self, outcome: &mut Outcome) -> Result<Vec<Finding>, Refusal> {
         let intent = self.intent;
-        if intent.source.is_none() && intent.arrivals.values().all(|arrival| arrival.source.is_none()) {
+        let gathered = self.judge.audiences.borrow();
+        let sources = intent.arrivals.values().filter_map(|arrival| arrival.source.as_ref()).chain(&intent.source);
+        let mut audiences = BTreeMap::new();
+        for source in sources.collect::<BTreeSet<_>>() {
+            let audience = gathered.get(source).ok_or_else(no_evidence)?;
+            if audience.is_shared() || audience.exposure(None).is_some() {
+                audiences.insert(source, audience);
+            }
+        }
+        if audiences.is_empty() {
             return Ok(Vec::new());
         }
 
         let classifier = Classifier::load(self.secret.worker())?;
         let mut credentials = BTreeMap::new();
         let mut note = |name: &str, value: Raw<'_>| {
-            let (source, key) = match intent.arrivals.get(name) {
-                Some(arrival) => (&arrival.source, arrival.key.as_str()),
-                None => (&intent.source, name),
-            };
-            if let Some(source) = source
+            let arrival = intent.arrivals.get(name);
+            let source = arrival.map_or(intent.source.as_ref(), |arrival| arrival.source.as_ref());
+            let was_credential = || arrival.is_some_and(|arrival| classifier.is_credential(&arrival.key, value));
+            if let Some(audience) = source.and_then(|source| audiences.get(source))
                 && !(self.may_read && is_kept(self.old.get(name), Some(&value)))
-                && (classifier.is_credential(name, value) || classifier.is_credential(key, value))
+                && (classifier.is_credential(name, value) || was_credential())
             {
-                credentials.insert(name.to_owned(), source);
+                credentials.insert(name.to_owned(), *audience);
             }
         };
 
@@ -147,10 +155,8 @@ impl Comparison<'_> {
                 .for_each(|(name, value)| note(name, *value));
         }
 
-        let audiences = self.judge.audiences.borrow();
         let mut findings = Vec::new();
-        for (name, source) in credentials {
-            let audience = audiences.get(source).ok_or_else(no_evidence)?;
+        for (name, audience) in credentials {
             findings.extend(audience.exposure(Some(&name)));
             outcome.shared.extend(audience.is_shared().then_some(name));
         }
