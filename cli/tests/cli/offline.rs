@@ -22,6 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const FIRST: &str = "first-value-5f2c";
 const SECOND: &str = "second-value-9a41";
 const SHOW: [&str; 4] = ["run", "--", "printenv", "PASSWORD"];
+const BAD_GATEWAY: (u16, &str) = (502, "");
 
 /// A server behind a proxy, with `secret/dev/app` and the people `ann` and `ben`.
 struct Team {
@@ -31,10 +32,11 @@ struct Team {
     _server: (Server, TempDir),
 }
 
-#[derive(Default)]
 struct Proxy {
-    /// New connections then get 502.
+    /// New connections then get `failure`.
     is_down: AtomicBool,
+    /// A status and a body.
+    failure: (u16, &'static str),
     reports: AtomicUsize,
 }
 
@@ -55,17 +57,7 @@ impl Team {
         let target = server.word_after("Address:");
         let root = Client::new(&target, "root");
 
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = format!("http://{}", listener.local_addr().unwrap());
-        let proxy = Arc::new(Proxy::default());
-        let shared = Arc::clone(&proxy);
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let proxy = Arc::clone(&shared);
-                let target = target.trim_start_matches("http://").to_owned();
-                thread::spawn(move || proxy.serve(client, &target).ok());
-            }
-        });
+        let (address, proxy) = Proxy::start(&target, BAD_GATEWAY);
 
         let mut team = Self { root, address, proxy, _server: (server, folder) };
         team.put(FIRST);
@@ -137,11 +129,30 @@ impl Team {
 }
 
 impl Proxy {
+    /// Returns its address too.
+    fn start(target: &str, failure: (u16, &'static str)) -> (String, Arc<Self>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let proxy = Arc::new(Self { is_down: AtomicBool::new(false), failure, reports: AtomicUsize::new(0) });
+        let shared = Arc::clone(&proxy);
+        let target = target.trim_start_matches("http://").to_owned();
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let proxy = Arc::clone(&shared);
+                let target = target.clone();
+                thread::spawn(move || proxy.serve(client, &target).ok());
+            }
+        });
+        (address, proxy)
+    }
+
     fn serve(&self, mut client: TcpStream, target: &str) -> io::Result<()> {
         let mut buffer = vec![0; 1 << 16];
         if self.is_down.load(SeqCst) {
             let _request_bytes = client.read(&mut buffer)?;
-            client.write_all(b"HTTP/1.1 502 Bad Gateway\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")?;
+            let (status, body) = self.failure;
+            let head = format!("HTTP/1.1 {status} Down\r\nconnection: close\r\ncontent-length: {}", body.len());
+            client.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
             return io::copy(&mut client, &mut io::sink()).map(drop);
         }
 
@@ -333,4 +344,32 @@ fn a_running_program_reports_its_offline_start_and_renews_the_copy() {
     team.set_down(false);
     suite::wait_for("the report", WAIT_MAX, || (team.access("shop")["offline_starts"]["count"] == 1).then_some(()));
     suite::wait_for("the new value", WAIT_MAX, || (team.offline(&shop, &SHOW).out.trim() == SECOND).then_some(()));
+}
+
+#[test]
+fn a_machine_asks_another_node_before_it_uses_its_copy() {
+    let mut team = Team::new();
+    let mut shop = team.machine("shop", "7d");
+    let (address, first) = Proxy::start(&team.address, (503, r#"{"errors":["Vault is sealed"]}"#));
+    shop.variables[0].1 = format!("{address},{}", team.address);
+    shop.run(&SHOW).expect(0);
+
+    first.is_down.store(true, SeqCst);
+    team.put(SECOND);
+    let run = shop.run(&SHOW).expect(0);
+    assert!(run.out.trim() == SECOND && !run.err.contains("offline copy"), "{}{}", run.out, run.err);
+}
+
+#[test]
+fn the_404_of_a_proxy_deletes_no_copy_of_a_machine() {
+    let mut team = Team::new();
+    let mut shop = team.machine("shop", "7d");
+    let (address, front) = Proxy::start(&team.address, (404, "404 page not found"));
+    shop.variables[0].1 = address;
+    shop.run(&SHOW).expect(0);
+
+    front.is_down.store(true, SeqCst);
+    assert_ne!(shop.run(&SHOW).code, 0);
+    front.is_down.store(false, SeqCst);
+    assert_eq!(team.offline(&shop, &SHOW).expect(0).out.trim(), FIRST);
 }

@@ -67,15 +67,27 @@ impl Login {
     ///
     /// # Errors
     /// The login fails.
-    pub fn start(self) -> Result<Self, Error> {
+    pub fn start(mut self) -> Result<Self, Error> {
         if !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
-            return self.send();
+            return self.send().map(|()| self);
         }
         let client = self.client.plain();
-        outage::unless_down(&client, move || self.send())
+        outage::unless_down(&client, move || self.send_to_any_node().map(|()| self))
     }
 
-    fn send(mut self) -> Result<Self, Error> {
+    /// The copy is only for the time in which no node can serve. After each failure, the client moves to the next one.
+    fn send_to_any_node(&mut self) -> Result<(), Error> {
+        let nodes = self.client.addresses().len();
+        for _ in 1..nodes {
+            match self.send() {
+                Err(error) if outage::is_outage(&error) && self.client.has_healthy_node(outage::HEALTH_TIMEOUT) => {}
+                result => return result,
+            }
+        }
+        self.send()
+    }
+
+    fn send(&mut self) -> Result<(), Error> {
         let sent_at = now();
         let auth = self.method.login(&self.client).map_err(|error| {
             if let Some(copy) = &self.copy {
@@ -86,7 +98,8 @@ impl Login {
 
         let Auth { client_token, lease_duration, renewable, num_uses, .. } = auth;
         let token = client_token.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
-        Ok(Self { issued: Some(IssuedToken { token, lease_duration, renewable, num_uses, sent_at }), ..self })
+        self.issued = Some(IssuedToken { token, lease_duration, renewable, num_uses, sent_at });
+        Ok(())
     }
 
     /// Keeps a valid token in `state`, and passes each later one to `adopt`.

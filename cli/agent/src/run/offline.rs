@@ -122,7 +122,9 @@ impl OfflineCopy {
 
     /// Deletes the values if the server has refused a machine's login.
     pub(super) fn follow_login(&self, error: &Error) {
-        if matches!(error, Error::Refused(_)) && !error.is_transient() && !matches!(self.store.load(), Ok(None)) {
+        // Other statuses come from a proxy or a network, such as the 404 of a proxy that has no node left.
+        let is_refused = matches!(error, Error::Refused(refusal) if matches!(refusal.status, 400 | 401 | 403));
+        if is_refused && !matches!(self.store.load(), Ok(None)) {
             self.store.update(&mut Contents::delete_values).ok();
         }
     }

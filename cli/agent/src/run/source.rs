@@ -104,7 +104,8 @@ impl Source {
 
     /// The work that keeps the copy current if nothing else reads again. `None` if no copy is kept.
     pub(super) fn renewal(&self) -> Option<Renewal> {
-        let wait = self.renewal_at?.min(self.rotation_at).saturating_sub(now());
+        // A program with a lease has no copy, and each further read would issue another lease.
+        let wait = self.renewal_at.filter(|_| !self.has_leases())?.min(self.rotation_at).saturating_sub(now());
         Some(Renewal::new(self.copy.clone()?, offline::wanted(&self.mappings), self.purpose.clone(), wait))
     }
 
@@ -177,7 +178,8 @@ impl Source {
         for (secret, result) in results {
             // If `check_update` turns an error into a value, that replaces a withdrawn version, and is not delayed.
             let is_withdrawn = result.is_err();
-            let fetch::Value { data, version, lease } = match self.check_update(&secret, &wanted[&secret], result) {
+            let checked = self.check_update(&secret, &wanted[&secret], result);
+            let fetch::Value { data, version, lease, .. } = match checked {
                 Ok(value) => value,
                 Err(error) => {
                     failures.insert(secret, error);
@@ -330,6 +332,7 @@ impl Source {
     /// Renews the leases that are due, and replaces none. Returns a warning for each that can no longer be renewed.
     pub(super) fn renew(&mut self) -> Vec<String> {
         self.rotation_at = Duration::MAX;
+        self.renewal_at = None;
         let ending = self.leased.extract_if(.., |_, (_, lease)| !lease.keep_to_the_end(&self.client));
         let ending: Vec<_> = ending.map(|(name, (_, lease))| (name, lease)).collect();
         let warnings = ending.iter().map(|(name, lease)| {

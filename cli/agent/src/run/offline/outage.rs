@@ -13,7 +13,7 @@ use crate::token::has_token_ended;
 /// The time after which the nodes are asked whether one can serve. Most elections take less.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The time in which a healthy node answers that question.
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(in crate::run) const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// What the result of a read says about the copy of its secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +40,17 @@ impl Meaning {
                 Self::Refused
             }
             Err(error) if has_token_ended(error) => Self::TokenEnded,
-            Err(error @ (Error::Refused(_) | Error::NotFound(..))) if !error.is_transient() => Self::Refused,
+            Err(Error::NotFound(..)) => Self::Refused,
+            Err(Error::Refused(refusal)) if is_decision(refusal.status) => Self::Refused,
             Err(_) => Self::Unknown,
         }
     }
+}
+
+/// Whether a status can be the server's decision about a read. The login page of a network, a proxy that wants a
+/// password, and a rate limit say nothing about the caller's rights.
+const fn is_decision(status: u16) -> bool {
+    matches!(status, 400..=499) && !matches!(status, 407 | 408 | 421 | 429)
 }
 
 /// Whether no node could serve: there is no connection, or a node or a proxy has answered with a 5xx status.
