@@ -105,6 +105,35 @@ fn a_lost_member_leaves_a_gap_only_after_its_last_copy() {
 }
 
 #[test]
+fn a_change_is_judged_by_the_copied_counts_of_a_member_that_is_down() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.await_leader(&[0, 1, 2]).0;
+    let down = cluster.others(&[leader])[0];
+    let mut root = cluster.client(leader);
+    for path in ["secret/data/db", "secret/data/unused"] {
+        root.post(path, &json!({ "data": { "a": "b" } })).expect(200);
+    }
+    let policy = r#"path "secret/data/*" { capabilities = ["read"] }"#;
+    root.post("sys/policies/acl/shop", &json!({ "policy": policy })).expect(204);
+    let made =
+        root.post("auth/token/create", &json!({ "policies": ["shop"], "display_name": "shop" })).expect(200).json();
+    cluster.await_applied(&[0, 1, 2]);
+    let mut shop = cluster.client(down).with_token(made["auth"]["client_token"].as_str().unwrap());
+    shop.call_with("GET", "secret/data/db", &[("X-Keyward-Consistency", "stale")], None).expect(200);
+
+    let member = member(&cluster, leader, down);
+    let copy = cluster.nodes[leader].data.join("usage/members").join(member["raft_id"].as_str().unwrap());
+    let has_count = || std::fs::read(copy.join("changes.0")).is_ok_and(|file| file.len() > 40);
+    cluster.wait("the copy", || has_count().then_some(()));
+    cluster.kill(down);
+
+    let guard = [("Keyward-Guard", "true")];
+    root.call_with("DELETE", "secret/data/unused", &guard, None).expect(204);
+    let refusal = root.call_with("DELETE", "secret/data/db", &guard, None).expect(409).text();
+    assert!(refusal.contains("token-shop"), "{refusal}");
+}
+
+#[test]
 fn crashes_and_retention_neither_lose_nor_repeat_the_reads_of_a_tenant() {
     let settings = "[audit]\ncompress = false\nsegment_bytes = 1048576\nretention.max_size = '1MiB'";
     let mut cluster = Cluster::start_with(1, settings);

@@ -16,5 +16,6 @@ pub(crate) async fn evidence(context: &Context<'_>, role: &str) -> Result<Option
             )));
         }
     }
-    Ok(None)
+    let unanswered = counts.coverage.unanswered();
+    Ok(unanswered.map(|why| format!("programs may get its credentials, which could not be checked because {why}")))
 }

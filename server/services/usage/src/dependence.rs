@@ -7,22 +7,24 @@ use keyward_core::pipeline::names;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 
-use crate::{Counted, Query, SecretReads, Subject, Subjects, reads};
+use crate::gather::reads_with_copies;
+use crate::{Counted, Query, SecretReads, Subject, Subjects};
 
 /// A program depends on what it has read within this many days, since it may read only when it starts.
 pub const DEPENDENCE_DAYS: i64 = 30;
 
-/// The reads of those days, with their readers. Counts that are missing are no evidence.
+/// The reads of those days, with their readers. A member that is down or sealed is missing only if this node's copy of
+/// its counts is too old.
 ///
 /// # Errors
-/// As [`reads`].
+/// As [`reads`](crate::reads).
 pub async fn recent_reads(
     worker: &Worker,
     within: Option<(Id, String)>,
     subjects: Subjects,
 ) -> Result<Counted<Box<SecretReads>>, Refusal> {
     let since = worker.app.barrier.now().plus_seconds(-DEPENDENCE_DAYS * 24 * 60 * 60);
-    Box::pin(reads(worker, Query { since, within, subjects })).await
+    Box::pin(reads_with_copies(worker, Query { since, within, subjects })).await
 }
 
 /// Whether a reader is a program that still exists, and is not the caller.

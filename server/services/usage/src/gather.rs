@@ -25,7 +25,7 @@ use crate::members::{self, Answers, CLOCK_TOLERANCE_NS};
 use crate::query::{Counted, Coverage, Denials, Gap, GapCause, Query, SecretReads, Subjects, TEXTS_MAX};
 use crate::readers::{Cause, MissingNode};
 use crate::scan::{NodeDenials, NodeReads, Part, Sum};
-use crate::{node, removed};
+use crate::{node, removed, silent};
 
 /// Time for a member to scan its counts and to answer on a fast network. Beyond it, the member is reported as missing.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,12 +52,26 @@ struct Trailer {
     dropped_until: Option<Timestamp>,
 }
 
-/// The reads of all secrets in the whole cluster. Takes about five seconds if a member does not answer.
+/// The counts of a member that does not answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Silent {
+    /// They are left out.
+    Missing,
+    /// This node's copy gives them.
+    Copied,
+}
+
+/// The reads of all secrets in the whole cluster. Takes up to five seconds if a member does not answer.
 ///
 /// # Errors
 /// The members cannot be read from the state, or the query has too many texts.
 pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<Box<SecretReads>>, Refusal> {
-    gather::<NodeReads>(worker, &READS, query).await
+    gather::<NodeReads>(worker, &READS, query, Silent::Missing).await
+}
+
+/// Like [`reads`], with this node's copies for the members that are down or sealed.
+pub(crate) async fn reads_with_copies(worker: &Worker, query: Query) -> Result<Counted<Box<SecretReads>>, Refusal> {
+    gather::<NodeReads>(worker, &READS, query, Silent::Copied).await
 }
 
 /// The denials in the whole cluster.
@@ -65,10 +79,15 @@ pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<Box<SecretRe
 /// # Errors
 /// As [`reads`].
 pub async fn denials(worker: &Worker, query: Query) -> Result<Counted<Denials>, Refusal> {
-    gather::<NodeDenials>(worker, &DENIALS, Query { subjects: Subjects::None, ..query }).await
+    gather::<NodeDenials>(worker, &DENIALS, Query { subjects: Subjects::None, ..query }, Silent::Missing).await
 }
 
-async fn gather<S: Sum>(worker: &Worker, call: &NodeCall, query: Query) -> Result<Counted<S::Row>, Refusal> {
+async fn gather<S: Sum>(
+    worker: &Worker,
+    call: &NodeCall,
+    query: Query,
+    if_silent: Silent,
+) -> Result<Counted<S::Row>, Refusal> {
     let now = worker.app.barrier.now();
     let removals = rows::removals(worker.reader())?;
     if !removals.is_empty() {
@@ -85,6 +104,9 @@ async fn gather<S: Sum>(worker: &Worker, call: &NodeCall, query: Query) -> Resul
     let encoded = |answer: Result<Option<Bytes>, Cause>| answer?.ok_or(Cause::NoAnswer);
     let removed = removed.map(encoded);
     let mut answers = others?;
+    if if_silent == Silent::Copied {
+        Box::pin(silent::add_copies(worker, &mut answers, scan(sent.clone()))).await?;
+    }
     answers.insert(0, (worker.app.cluster.name().to_owned(), encoded(own)));
 
     let merged = spawn_blocking(move || merge::<S>(answers, &query, removed, now));

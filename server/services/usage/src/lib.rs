@@ -9,7 +9,7 @@
 //! | `indexer`, `folder` | from the audit log to the files of a tenant |
 //! | `index`, `counter` | from those files to memory |
 //! | `callers` | the origins of the reads of a count |
-//! | `copies`, `removed` | the files of other members; the counts of removed ones |
+//! | `copies`, `removed`, `silent` | the files of other members; the counts of removed ones, and of those that are down |
 //! | `table`, `denied`, `days`, `surge` | the reads and denials of a node, by day; their recent rate |
 //! | `eviction`, `history` | the choice of counts to drop at a limit; the periods without counts |
 //! | `ranges` | the versions and callers of the counts that a much-read secret has dropped |
@@ -54,6 +54,7 @@ mod remaining;
 mod removed;
 mod restore;
 mod scan;
+mod silent;
 mod surge;
 mod table;
 mod tenants;

@@ -7,12 +7,18 @@ use futures_util::future::join_all;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
 use keyward_peers::rows;
 
 use crate::readers::Cause;
 
 /// Smaller differences between clocks cannot be told from the time that a message takes.
 pub(crate) const CLOCK_TOLERANCE_NS: i64 = 1_000_000_000;
+
+/// Seconds without a sign of life after which a member is taken to be down.
+const DOWN_AFTER_S: i64 = 3;
+/// The time for such a member to answer, in case it has just come back.
+const DOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The status of a node that is sealed.
 const SEALED: u16 = 503;
@@ -41,13 +47,26 @@ pub(crate) async fn ask<T>(
     Ok(join_all(asked).await)
 }
 
+/// The time of a member's last response to the leader, or of the election if it has given none. Only the leader knows.
+pub(crate) fn last_heard(worker: &Worker, member: u64) -> Option<Timestamp> {
+    let node = worker.app.barrier.node();
+    let now = worker.app.barrier.now();
+    let leadership = *node.leadership().borrow();
+    let elected = worker.app.cluster.leader_since.since(leadership, now)?;
+    let heard_ms = node.members().iter().find(|known| known.node == member)?.heard_ms;
+    Some(heard_ms.map_or(elected, |heard_ms| now.plus_seconds(-(heard_ms / 1000).cast_signed())))
+}
+
 async fn ask_one(
     worker: &Worker,
     member: u64,
     call: &NodeCall,
     body: Bytes,
-    limits: (Duration, usize),
+    (time_max, bytes_max): (Duration, usize),
 ) -> Result<Bytes, Cause> {
+    let long_ago = worker.app.barrier.now().plus_seconds(-DOWN_AFTER_S);
+    let is_down = last_heard(worker, member).is_some_and(|heard| heard <= long_ago);
+    let limits = (if is_down { DOWN_TIMEOUT } else { time_max }, bytes_max);
     let response = node_call::call_member(worker, member, call, body, limits).await.ok_or(Cause::NoAnswer)?;
     match response.status {
         200 => Ok(response.body),

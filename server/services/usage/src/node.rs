@@ -48,6 +48,8 @@ struct Usage {
     /// `None` until it is needed, and while sealed.
     index: Mutex<Option<Index>>,
     removed: Mutex<Option<RemovedMembers>>,
+    /// The copies of the members that did not answer last time.
+    silent: Mutex<Option<RemovedMembers>>,
     decisions: Log,
     /// The last number of surges, so that metrics need not wait for the index.
     surges: AtomicUsize,
@@ -168,6 +170,31 @@ pub(crate) async fn scan_removed<T: Send + 'static>(
     Some(found.await.map_err(|_| Cause::NoAnswer))
 }
 
+/// Like [`scan`], for this node's copies of other members. It also returns the end of each copy.
+pub(crate) async fn scan_copies<T: Send + 'static>(
+    app: &Arc<App>,
+    members: Vec<u64>,
+    query: impl FnOnce(&Counter) -> T + Send + 'static,
+) -> io::Result<(T, Vec<Option<Timestamp>>)> {
+    let found = run_blocking(app, move |app| {
+        let now = app.barrier.now();
+        let members: Vec<_> = members.into_iter().map(|member| (member, now)).collect();
+        let mut known = app.state::<Usage>().silent.lock();
+        let keys = app.barrier.keyring().map_err(io::Error::other)?;
+        let loaded = RemovedMembers::load(known.take(), app, &keys, &members)?;
+        let loaded = known.insert(loaded);
+        Ok((query(&loaded.counter), loaded.copied_until.clone()))
+    });
+    found.await
+}
+
+/// Frees the memory of [`scan_copies`], unless that is at work.
+pub(crate) fn forget_copies(app: &App) {
+    if let Some(mut known) = app.existing_state::<Usage>().and_then(|usage| usage.silent.try_lock()) {
+        *known = None;
+    }
+}
+
 pub(crate) async fn run_blocking<T: Send + 'static>(
     app: &Arc<App>,
     work: impl FnOnce(&App) -> io::Result<T> + Send + 'static,
@@ -279,6 +306,7 @@ impl FromApp for Usage {
         Self {
             index: Mutex::default(),
             removed: Mutex::default(),
+            silent: Mutex::default(),
             decisions: if app.tenant().is_default() { Log::default() } else { Log::for_tenant() },
             surges: AtomicUsize::new(0),
             clock: Arc::clone(app.barrier.clock()),
@@ -298,6 +326,7 @@ impl NodeState for Usage {
         let mut index = self.index.lock();
         *index = None;
         *self.removed.lock() = None;
+        *self.silent.lock() = None;
         self.decisions.clear(self.clock.now());
     }
 }

@@ -17,10 +17,10 @@ use crate::tenants;
 /// Stands for a node's name in the answer for all removed members.
 pub(crate) const NAME: &str = "(removed members)";
 
-/// The sum of their counts, within the limits of one node.
+/// The sum of their counts, within the limits of one node. It also serves for members that are down.
 pub(crate) struct RemovedMembers {
     /// For each removal, the end of the copy that the sum has.
-    copied_until: Vec<Option<Timestamp>>,
+    pub(crate) copied_until: Vec<Option<Timestamp>>,
     pub(crate) counter: Counter,
 }
 

@@ -12,7 +12,7 @@ use keyward_core::pipeline::names::{Kind, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::text::quoted;
 use keyward_model::{Id, Timestamp};
-use keyward_usage::{Cause, DEPENDENCE_DAYS, Subjects};
+use keyward_usage::{DEPENDENCE_DAYS, Subjects};
 
 use super::rights::find_entity;
 
@@ -115,9 +115,7 @@ pub(crate) async fn recent_reads<'a>(context: &Context<'_>, parties: &'a [Party]
         tokio::task::coop::consume_budget().await;
     }
 
-    let silent = counted.coverage.missing.iter().find(|node| node.cause != Cause::Disabled);
-    let gap = silent.map(|node| {
-        let cause = format!("node `{}` {}", node.name, node.cause.phrase());
+    let gap = counted.coverage.unanswered().map(|cause| {
         Finding::new(HarmKind::InUse, format!("the reads of machines could not be checked, because {cause}"))
             .remedy("try again when it is back")
     });
