@@ -1,5 +1,6 @@
 //! Names, reads and changes of secrets in KV mounts.
 
+pub(crate) mod absent;
 pub(crate) mod dotenv;
 pub(crate) mod fallback;
 pub(crate) mod folder;

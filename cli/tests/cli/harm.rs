@@ -63,11 +63,12 @@ fn check(folder: &Path, variables: &[(&str, &str)], cases: &[Case<'_>]) {
         ] {
             assert!(!is_done && text.contains(refusal), "`{harmful}` in {place}: {text}");
         }
+        // The harmless command may take the harm away, so the advice is read before it.
+        let (_, text) = in_script(harmful);
         assert_eq!(succeed(state), before, "{harmful}");
 
         succeed(harmless);
         let before = succeed(state);
-        let (_, text) = in_script(harmful);
         let kinds = text.rsplit_once("to do it anyway, add -force=").and_then(|(_, rest)| rest.lines().next());
         let forced = format!("{harmful} -force={}", kinds.expect(&text));
         succeed(&forced);

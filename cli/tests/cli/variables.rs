@@ -120,6 +120,7 @@ fn a_mistake_changes_nothing() {
         ("set -generate A=1", 1),
         ("set secret/dev/shop#A=1", 1),
         ("kv delete secret/dev/shop#", 1),
+        ("kv delete secret/dev/shop#C", 1),
         ("kv delete -versions=1 secret/dev/shop#A", 1),
         ("kv destroy -versions=1 secret/dev/shop#A", 1),
         ("kv metadata delete secret/dev/shop#A", 1),

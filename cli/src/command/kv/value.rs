@@ -1,10 +1,11 @@
 //! `kv put`, `kv get` and `kv patch`.
 
 use clap::{Args, ValueEnum};
-use keyward_api::SecretData;
+use keyward_api::bulk_operations::BulkSet;
 use keyward_api::kv::{SecretVersion, WriteOptions};
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::BulkEdit;
+use keyward_api::{Nullable, SecretData, SecretJson};
 use keyward_sdk::kv::{self, SecretPath};
 use keyward_sdk::{Client, Refusal};
 use serde_json::{Map, Value, json};
@@ -13,8 +14,8 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
 use crate::shared::kv::get::{Get, print, print_variable};
-use crate::shared::kv::given::{nothing_to_patch, options, patch_on_server, values};
-use crate::shared::kv::{Name, fallback, operation, outcome, previous, update};
+use crate::shared::kv::given::{failed_pipe, nothing_to_patch, options, patch_on_server, values};
+use crate::shared::kv::{Name, absent, fallback, operation, outcome, previous, update};
 use crate::terminal::{input, vault_words};
 
 /// A new version.
@@ -72,11 +73,12 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     }
 
     let is_stated = arguments.cas.is_some_and(|version| version > 0);
+    let mut own: Vec<_> = failed_pipe(session, &arguments.data, &given).into_iter().collect();
     if !is_stated {
-        arguments
-            .force
-            .confirm(dropped_in_vault(session, &client.plain(), &location, &given.members).into_iter().collect())?;
+        own.extend(dropped_in_vault(session, &client.plain(), &location, &given.members));
     }
+    let preview = || Ok(findings_of_put(&client.plain(), &location, &given.members, arguments.cas));
+    arguments.force.confirm_with(own, preview)?;
 
     let client = if is_stated { previous::with_stated_version(&client) } else { client };
     let data = SecretData::new(given.members);
@@ -86,6 +88,14 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     let response = arguments.force.send_guarded(&session.output, &client, write)?;
     outcome::note_reserved(session, data.expose().keys());
     written(session, &location, &response.body)
+}
+
+/// The server's findings, from the dry run of the write. If that fails, the write itself is still judged.
+fn findings_of_put(client: &Client, secret: &SecretPath, data: &Map<String, Value>, cas: Option<u64>) -> Vec<Finding> {
+    let value = SecretJson::of(&Value::Object(data.clone()));
+    let write =
+        operation::uri(client, secret).map(|uri| BulkSet { uri, value, expected_version: Nullable::Present(cas) });
+    operation::findings(client, write).unwrap_or_default()
 }
 
 /// The keys that a write would drop in Vault or OpenBao, which make no check of their own.
@@ -124,7 +134,10 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
         let finding = Finding::new(HarmKind::Drops, format!("null would remove `{key}`")).variable(key.clone());
         finding.remedy(format!("if you mean that, give -remove-data={key}"))
     });
-    let own: Vec<_> = own.collect();
+    let mut own: Vec<_> = own.chain(failed_pipe(session, &arguments.data, &given)).collect();
+    if !session.output.has_vault_words() {
+        own.extend(absent::misspelt(&client.plain(), &[(&location, None)], &arguments.remove_data));
+    }
 
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));

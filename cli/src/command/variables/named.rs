@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use keyward_api::outcome::Finding;
 use keyward_api::variables::{BulkEdit, VariableEdit};
 use keyward_model::text::{listed, printable};
 use serde_json::json;
@@ -10,9 +11,10 @@ use serde_json::json;
 use super::{Writing, require_names};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::kv::update;
 use crate::shared::kv::variable::Variable;
+use crate::shared::kv::{absent, update};
 use crate::shared::variables::Target;
+use crate::shared::variables::places::Places;
 
 /// Arguments of `undo`.
 #[derive(Args)]
@@ -63,16 +65,16 @@ pub(crate) fn unset(session: &mut Session, arguments: &Unset) -> Result<(), CliE
     let mut project = arguments.target.open(session)?;
 
     let mut writes = BTreeMap::new();
-    let mut absent = Vec::new();
+    let mut missing = Vec::new();
     for name in &arguments.names {
         let Some(variable) = project.find(session, name)? else {
-            absent.push(name.clone());
+            missing.push(name.clone());
             continue;
         };
         let (_, edit) = writes.entry(variable.secret.name()).or_insert((variable.secret, BulkEdit::default()));
         edit.variables.insert(variable.key, VariableEdit::remove());
     }
-    let own = project.review(session);
+    let mut own = project.review(session);
 
     // The variable would stay in the environment that was meant.
     if writes.is_empty()
@@ -81,18 +83,27 @@ pub(crate) fn unset(session: &mut Session, arguments: &Unset) -> Result<(), CliE
         let hint = "`keyward environments` lists those that exist";
         return Err(CliError::Absent(printable(&format!("there is no secret {secret}")), Some(hint.into())));
     }
-    // It may just have been removed, so suggesting a similar name could cost another variable.
-    if !absent.is_empty() {
-        let names = listed(absent.iter().cloned());
+    if !missing.is_empty() {
+        own.extend(misspelt(&mut project, &missing));
+        let names = listed(missing.iter().cloned());
         session.output.hint(&format!("warning: there is no stored variable {names}: `keyward get` lists them"));
     }
     if writes.is_empty() {
         force.confirm(own)?;
-        return session.output.print_result(&json!({ "keys": { "absent": absent } }), "nothing changed");
+        return session.output.print_result(&json!({ "keys": { "absent": missing } }), "nothing changed");
     }
 
     let edits: Vec<_> = writes.into_values().collect();
     update::edit_each(session, &project.client, &edits, own, &force)
+}
+
+/// The findings for those names that look like slips for a variable that `*` maps.
+fn misspelt(project: &mut Places, names: &[String]) -> Vec<Finding> {
+    let client = project.client.plain();
+    let mapped = project.sources().unwrap_or_default();
+    let whole = mapped.iter().filter(|(mapping, _)| mapping.key().is_none());
+    let sources: Vec<_> = whole.filter_map(|(mapping, secret)| Some((secret.as_ref()?, Some(*mapping)))).collect();
+    absent::misspelt(&client, &sources, names)
 }
 
 /// Gives a variable another name, in one version.

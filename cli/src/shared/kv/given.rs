@@ -1,5 +1,6 @@
 //! The values that a command line gives for a secret.
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
@@ -18,6 +19,13 @@ pub(crate) fn values(session: &mut Session, arguments: &[String]) -> Result<inpu
     given.exposed.retain(|name| !given.members.get(name).is_some_and(|value| is_port_or_switch(name, value)));
     session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     Ok(given)
+}
+
+/// The finding for a `name=-` that got nothing, as from a pipe that has failed. The server cannot tell it from `name=`.
+pub(crate) fn failed_pipe(session: &Session, arguments: &[String], given: &input::ParsedArguments) -> Option<Finding> {
+    let name = given.empty.iter().find(|name| arguments.contains(&format!("{name}=-")))?;
+    let finding = Finding::new(HarmKind::Mistake, format!("no value was given for `{name}`")).variable(name);
+    (!session.output.has_vault_words()).then(|| finding.remedy("check where it comes from"))
 }
 
 /// Drops the line end of `name=-`: `echo` adds one, which is no part of a token. A text of several lines stays as it is.

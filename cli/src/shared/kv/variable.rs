@@ -8,7 +8,7 @@ use keyward_model::text::printable;
 use keyward_sdk::kv::{Engine, SecretPath};
 use keyward_sdk::{Client, Error, Reference};
 
-use super::{Name, fallback, operation, outcome, update};
+use super::{Name, absent, fallback, operation, outcome, update};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::session::names::Names;
@@ -82,15 +82,15 @@ impl Variable {
         }
     }
 
-    /// Removes the variable. If the secret lacks it, a similar name is suggested.
+    /// Removes the variable. That the secret lacks it is no failure, unless its name looks misspelt.
     pub(crate) fn delete(&self, session: &mut Session, client: &Client, force: &Force) -> Result<(), CliError> {
         self.require_current()?;
         let known = update::subkeys(client, &self.secret)?.map(|current| current.data.unwrap_or_default());
         if let Some(known) = known
             && !known.contains_key(&self.key)
         {
-            let suggestion = printable(&crate::terminal::text::suggestion("", &self.key, known.keys()));
-            session.output.hint(&format!("warning: there is no {}{suggestion}", self.name()));
+            force.confirm(absent::misspelt(client, &[(&self.secret, None)], std::slice::from_ref(&self.key)))?;
+            session.output.hint(&format!("warning: there is no {}", self.name()));
             return outcome::report(session, &self.secret, &OperationResult::done());
         }
 

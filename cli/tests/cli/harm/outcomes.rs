@@ -117,6 +117,31 @@ fn a_reserved_or_missing_name_hides_no_harm() {
 }
 
 #[test]
+fn a_misspelt_name_is_told_from_one_that_was_removed() {
+    let home = shop();
+    home.out("set OLD_KEY_1=one OLD_KEY_2=two");
+    home.out("unset OLD_KEY_1");
+
+    for line in ["unset NAME", "kv delete secret/dev/shop#NAME", "kv patch -remove-data=NAME secret/dev/shop"] {
+        let refusal = refused(&home, &line.replace("NAME", "OLD_KYE_2"), "mistake");
+        assert!(refusal.contains("did you mean `OLD_KEY_2`?"), "{line}: {refusal}");
+        for name in ["OLD_KEY_1", "NEVER_SET"] {
+            let warning = home.run(&line.replace("NAME", name)).expect(0).err;
+            assert!(!warning.contains("did you mean"), "{line}: {warning}");
+        }
+    }
+    assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b", "OLD_KEY_2": "two"}));
+}
+
+#[test]
+fn an_empty_pipe_hides_no_harm() {
+    let home = shop();
+    let refusal = refused(&home, "kv put secret/dev/shop A=a TOKEN=-", "drops,mistake");
+    assert!(refusal.contains("no value was given for `TOKEN`") && refusal.contains("would drop `B`"), "{refusal}");
+    refused(&home, "kv patch secret/dev/shop TOKEN=-", "mistake");
+}
+
+#[test]
 fn unset_does_not_pass_over_a_misspelt_environment() {
     assert!(shop().run("unset -environment=stagng B").expect(2).err.contains("there is no secret secret/stagng/shop"));
 }
