@@ -92,8 +92,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     let start = |force: &Accepted| {
         client.call(&START_MIGRATION_STEP.at([mount], &MigrationRequest { step, force: force.clone() }))
     };
-    // Only a plain `-force` switches away from a store that does not answer.
-    let begun = if matches!(step, Step::Switch) { force.send_as_given(start) } else { force.send(start) }?;
+    let begun = force.send(start)?;
     let mut state = follow(session, &client, mount)?;
     // Before the switch, only the response that starts the step has the store's settings.
     if let (Step::Verify, MigrationResult::Status(begun)) = (step, begun) {

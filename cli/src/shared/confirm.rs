@@ -115,7 +115,8 @@ impl Force {
         self.exchange(request, |error| is_rejected(error) || may_lack_evidence(error))
     }
 
-    /// Like [`Force::send`], for a route on which `true` does more than accept findings. A plain `-force` is sent at once.
+    /// Like [`Force::send`], for a route on which accepted harm changes a request that is not refused. A plain `-force` is
+    /// sent at once, and the response warns of what it overrode.
     ///
     /// # Errors
     /// As [`Force::send`].
@@ -172,6 +173,9 @@ impl Force {
             findings.retain(|finding| !accepted.accepts(finding));
             if findings.is_empty() && !(is_plain && may_yield(&error)) {
                 return Err(error);
+            }
+            if findings.is_empty() && may_lack_evidence(&error) {
+                print("forced", std::iter::once("the store has not answered, so the harm is unknown".to_owned()));
             }
             accepted.add_shown(&findings);
             self.confirm(findings)?;
@@ -264,17 +268,15 @@ pub(crate) fn findings_of(error: &CliError) -> Vec<Finding> {
     }
 }
 
-/// Whether the server has rejected the request and written nothing. A node of the previous release refuses some harm so.
+/// Whether the server has rejected the request as invalid. A node of the previous release refuses some harm so.
 fn is_rejected(error: &CliError) -> bool {
-    let CliError::Refused(refusal @ Refusal { status: 400 | 409, .. }) = error else { return false };
-    !refusal.is_any(&[Code::ALREADY_DONE, Code::IDEMPOTENCY_KEY_REUSED])
+    matches!(error, CliError::Refused(refusal @ Refusal { status: 400, .. }) if refusal.details.codes.cause.is_none())
 }
 
-/// Whether the server's search for harm may have caused this error, and nothing was written.
+/// Whether an external store has not answered, which the search for harm may need. Unlike the server's own `UNAVAILABLE`,
+/// this code never follows a write: a change that the store may have made is `STORE_UNCONFIRMED`.
 fn may_lack_evidence(error: &CliError) -> bool {
-    let CliError::Refused(refusal @ Refusal { status: 502 | 503, .. }) = error else { return false };
-    refusal.is_any(&[Code::UNAVAILABLE, Code::PROVIDER_UNAVAILABLE, Code::PROVIDER_PROTOCOL_ERROR])
-        && refusal.details.codes.cause.is_none()
+    matches!(error, CliError::Refused(refusal) if refusal.is(Code::PROVIDER_UNAVAILABLE))
 }
 
 /// The flag that accepts the kinds of these findings, and what was `given`.

@@ -537,6 +537,7 @@ fn cluster_membership_commands() {
             made["warnings"] = json!(["only on this machine"]);
             made
         })
+        .once("DELETE /v1/sys/cluster/members/two", 400, json!({"errors": ["too few voters are reachable"]}))
         .on("DELETE /v1/sys/cluster/members/two?force=true", 204, Value::Null)
         .on("DELETE /v1/sys/cluster/members/nobody", 404, json!({"errors": []}))
         .on("POST /v1/sys/cluster/members/two/promote", 204, Value::Null)

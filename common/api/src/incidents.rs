@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::requests::{Closing, Comment, Confirmation, Ending, HandOver, IncidentQuery, Open, Replacement};
 pub use self::rows::{Action, Fate, Row, RowKind, RowState, named};
+use crate::outcome::{Finding, HarmKind};
 use crate::team::MemberResult;
 
 /// The start of the id of an incident.
@@ -267,6 +268,12 @@ impl Incident {
     /// The number of open rows.
     pub fn open_count(&self) -> usize {
         self.rows.iter().filter(|row| row.is_open()).count()
+    }
+
+    /// The harm of closing it, if rows are open. A caller who has seen this checklist accepts just that by the id.
+    pub fn harm_of_closing(&self) -> Option<Finding> {
+        let text = || format!("the incident has {}, and stays open", self.headline());
+        (self.open_count() > 0).then(|| Finding::new(HarmKind::Exposes, text()).identified())
     }
 
     /// Whether a step applies to an open row.

@@ -233,7 +233,7 @@ pub struct TenantInvitationRequest {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantDeletion {
-    /// Deletes a tenant that is in use. `true` also drops the leases that cannot be revoked, and a repeated request can add it.
+    /// `in-use` deletes a tenant that is in use. `exposes` drops the leases that cannot be revoked, also in a repeated request.
     #[serde(skip_serializing_if = "Accepted::is_none")]
     pub force: Accepted,
 }

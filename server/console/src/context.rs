@@ -102,7 +102,12 @@ impl Context {
 
     /// The harm that the person has seen in a review or a refusal, and accepts.
     pub(crate) fn accepted(&self) -> Result<Accepted, Failure> {
-        self.param(ACCEPT).parse().map_err(|_| Failure::invalid("The form accepts harm of an unknown kind."))
+        self.accepted_in(ACCEPT)
+    }
+
+    /// The harm that this parameter lists.
+    pub(crate) fn accepted_in(&self, name: &str) -> Result<Accepted, Failure> {
+        self.param(name).parse().map_err(|_| Failure::invalid("The form accepts harm of an unknown kind."))
     }
 
     /// A request header; empty if it is absent or not text.

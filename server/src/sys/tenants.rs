@@ -13,7 +13,7 @@ mod settings;
 use std::collections::BTreeMap;
 
 use keyward_api::envelope::ListQuery;
-use keyward_api::outcome::{Accepted, Finding, HarmKind};
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::route::Route;
 use keyward_api::routes::tenants as routes;
 use keyward_api::tenants::{self as api, Leases, Limits, ListedTenant, Page, Usage};
@@ -260,11 +260,17 @@ async fn set_status(
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let force = context.input(&routes::DELETE_TENANT)?.force;
     require_sudo(context, name)?;
-    if !force.covers(HarmKind::InUse) {
-        ensure_unused(context, name, &force)?;
-    }
-    let record = begin_deletion(context, name, force.is_all()).await?.ok_or(Refusal::Absent)?;
-    respond(&routes::DELETE_TENANT, &describe(context, &record)?)
+    // A tenant whose rows are damaged must stay deletable.
+    let found = match harm_of_deletion(context, name) {
+        Err(_) if force.covers(HarmKind::InUse) => None,
+        found => found?,
+    };
+    let warning = found.as_ref().filter(|_| force.is_all()).map(|found| format!("{}; this was forced", found.text));
+    Refusal::unless_accepted(&force, Vec::from_iter(found))?;
+
+    // The account of a dropped lease stays valid.
+    let record = begin_deletion(context, name, force.covers(HarmKind::Exposes)).await?.ok_or(Refusal::Absent)?;
+    Ok(respond(&routes::DELETE_TENANT, &describe(context, &record)?)?.and_warn(Vec::from_iter(warning)))
 }
 
 /// Visits the record, keys and rows of each tenant, and loads none of them.
@@ -290,14 +296,14 @@ fn counts(context: &Context<'_>, name: &str, statuses: &[Status]) -> Result<Coun
     Ok(Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?)
 }
 
-fn ensure_unused(context: &Context<'_>, name: &str, accepted: &Accepted) -> Result<(), Refusal> {
+fn harm_of_deletion(context: &Context<'_>, name: &str) -> Result<Option<Finding>, Refusal> {
     let counts = counts(context, name, &[Status::Active])?;
     if counts.secrets == 0 || counts.tokens == 0 {
-        return Ok(());
+        return Ok(None);
     }
     let finding = Finding::new(HarmKind::InUse, "the tenant has secrets and tokens, so it is in use")
         .remedy(format!("see what stops with `keyward tenant suspend {name}`, then delete it"));
-    Refusal::unless_accepted(accepted, vec![finding])
+    Ok(Some(finding))
 }
 
 /// Stores a new tenant with its first mounts and policies.

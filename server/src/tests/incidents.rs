@@ -255,7 +255,10 @@ fn all_that_a_person_holds_or_made_ends_and_stays_ended_after_a_lift() {
         assert!(again.works().await && bystander.works().await);
         root.fails(&format!("{path}/close"), json!({ "force": true }), "open, and stays open").await;
         root.fails(&format!("{path}/close"), json!({}), "`-revoked=ROW`, or accept the rest with `-force").await;
+        let other = json!({ "force": ["in-use", "0123456789ab"], "reason": "searched by hand" });
+        root.fails(&format!("{path}/close"), other, "open, and stays open").await;
         let closed = root.post(&format!("{path}/close"), json!({ "force": true, "reason": "searched by hand" })).await;
+        assert!(closed["data"]["warnings"].to_string().contains("has accepted the open rows"), "{closed}");
         assert_eq!(open_kinds(&closed["data"]), "");
         let mut rows = closed["data"]["rows"].as_array().unwrap().iter();
         let row = rows.find(|row| row["kind"] == "credential").unwrap();

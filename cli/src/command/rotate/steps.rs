@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::shared::confirm::Force;
 use crate::shared::deadline::Deadline;
 
-const FORCE_HELP: &str = "With `in-use`, end the value despite the overlap and its remaining users; without a list, also \
+const FORCE_HELP: &str = "With `in-use`, end the value despite the overlap and its remaining users; with `exposes`, \
                           give up a revocation that keeps failing; needs -reason";
 
 /// The conditions of a canary.

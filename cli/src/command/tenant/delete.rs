@@ -17,7 +17,7 @@ use crate::shared::responses::seal_status;
 
 /// Arguments of `tenant delete`.
 #[derive(Args)]
-#[command(after_help = "A plain -force also drops leases that cannot be revoked; their database accounts then stay.")]
+#[command(after_help = "-force=exposes drops leases that cannot be revoked; their database accounts then stay.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     name: Name,
@@ -50,10 +50,14 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
         agree(&loss, *yes)?;
     }
 
-    let delete =
-        |force: &Accepted| client.plain().find(&DELETE_TENANT.at([name], &TenantDeletion { force: force.clone() }));
-    let deleted = force.send_as_given(delete)?;
-    let id = deleted.ok_or_else(|| named.absent())?.id;
+    let delete = |force: &Accepted| {
+        let call = DELETE_TENANT.at([name], &TenantDeletion { force: force.clone() });
+        client.plain().find_encoded(&call.request).map(|response| (call, response))
+    };
+    let (call, response) = force.send_as_given(delete)?;
+    let response = response.ok_or_else(|| named.absent())?;
+    session.output.warnings(&response.body);
+    let id = call.read(&response.body)?.id;
     let deadline = Deadline::after(*wait);
     let mut reported = None;
     loop {

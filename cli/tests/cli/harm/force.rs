@@ -69,6 +69,14 @@ fn a_plain_flag_repeats_no_request_that_may_have_been_carried_out() {
         server.run(&["write", "-force", "sys/things/a", "a=1"], "").expect(code);
         assert_eq!(guards(&server, WRITE), ["true"], "{status}");
     }
+
+    for (status, code) in [(503, "UNAVAILABLE"), (502, "PROVIDER_PROTOCOL_ERROR")] {
+        let failed = json!({ "errors": ["it is begun, but not finished"] });
+        let server = Responder::start().with_header("keyward-code", code).on(WRITE, status, failed);
+        server.run(&["write", "-force", "sys/things/a", "a=1"], "").expect(2);
+        let sent = guards(&server, WRITE);
+        assert!(!sent.is_empty() && sent.iter().all(|guard| guard == "true"), "{code}: {sent:?}");
+    }
 }
 
 #[test]
@@ -76,7 +84,8 @@ fn a_plain_flag_needs_no_evidence() {
     let failed = json!({ "errors": ["the store does not answer"] });
     let server = Responder::start().with_header("keyward-code", "PROVIDER_UNAVAILABLE");
     let server = server.once(DELETE, 502, failed).on(DELETE, 204, Value::Null);
-    server.run(&["delete", "-force", "sys/things/a"], "").expect(0);
+    let run = server.run(&["delete", "-force", "sys/things/a"], "").expect(0);
+    assert!(run.err.contains("forced: the store has not answered"), "{}", run.err);
     assert_eq!(guards(&server, DELETE), ["true", "false"]);
 }
 

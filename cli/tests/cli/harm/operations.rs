@@ -18,7 +18,7 @@ fn a_further_destination_ends_none_of_the_folder() {
     on_a_server(&[Case {
         prepare: "keyward egress allow secret/pay/ https://a.example/ -in=header:authorization",
         harmful: "keyward egress allow secret/pay/key https://b.example/ -in=header:authorization",
-        refusal: "has from secret/pay/: https://a.example",
+        refusal: "has from secret/pay/ (https://a.example",
         state: "keyward egress list secret/pay/key",
         harmless: "keyward egress list secret/pay/other -format=json | keyward egress allow secret/pay/other -file=-
             keyward egress allow secret/pay/other https://b.example/ -in=header:authorization

@@ -158,8 +158,8 @@ step! {
 step! {
     /// A step that ends a rotation.
     pub struct FinalStep {
-        /// With `in-use`, a completion waits neither for the overlap nor for the readers of the old value. With `true`, no
-        /// step waits, and a pending call that has failed is given up. Needs `reason`.
+        /// With `in-use`, the step waits neither for the overlap nor for the readers of the value that ends. With `exposes`,
+        /// it gives up a pending call that has failed, and a rollback may return to a leaked value. Needs `reason`.
         #[serde(skip_serializing_if = "Accepted::is_none")]
         pub force: Accepted,
     }

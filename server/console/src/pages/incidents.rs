@@ -102,7 +102,7 @@ async fn step(context: &Context) -> Outcome {
         }
         "lift" => routes::LIFT_INCIDENT_BLOCK.at(id, &api::Comment { reason }),
         "close" => {
-            let request = api::Closing { force: context.has("force").into(), revoked: Vec::new(), reason };
+            let request = api::Closing { force: context.accepted_in("force")?, revoked: Vec::new(), reason };
             routes::CLOSE_INCIDENT.at(id, &request)
         }
         _ => return Err(Failure::invalid("An incident has no such step.")),
@@ -180,6 +180,11 @@ impl<'a> Detail<'a> {
 
     fn has_open_rows(&self) -> bool {
         self.incident.open_count() > 0
+    }
+
+    /// The id that accepts the open rows of this page. If the checklist changes meanwhile, the closing is refused.
+    fn shown_harm(&self) -> String {
+        self.incident.harm_of_closing().and_then(|finding| finding.id).unwrap_or_default()
     }
 
     fn removal(&self) -> Option<Link> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_api::incidents::{Action, Fate, Incident, Row, RowKind, RowState};
-use keyward_api::outcome::{Accepted, Finding, HarmKind};
+use keyward_api::outcome::{Accepted, HarmKind};
 use keyward_api::routes::incidents as routes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -51,8 +51,8 @@ pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, R
 
     let is_forced = accepted.covers(HarmKind::Exposes);
     let mut shown = advance(&mut update, is_forced).await?;
-    if shown.open_count() > 0 && !is_forced {
-        Refusal::unless_accepted(&accepted, vec![open_rows(id, &shown, !revoked.is_empty())])?;
+    if let Some(harm) = shown.harm_of_closing().filter(|_| !is_forced) {
+        Refusal::unless_accepted(&accepted, vec![harm.remedy(safe_closing(id, !revoked.is_empty()))])?;
         shown = advance(&mut update, true).await?;
     }
     let count = shown.open_count();
@@ -67,7 +67,12 @@ pub(crate) async fn close(context: &Context<'_>, id: &str) -> Result<Incident, R
     let notification = update.record.notification("closed", "An incident was closed").field("accepted", count);
     let step = if count == 0 { CLOSED.to_owned() } else { format!("{CLOSED}, and accepted its open rows ({count})") };
     update.commit(&step, &[notification], BlockWrite::None).await?;
-    update.show().await
+
+    let mut closed = update.show().await?;
+    if count > 0 && accepted.is_all() {
+        closed.warnings.push(format!("the closing was forced, and has accepted the open rows ({count})"));
+    }
+    Ok(closed)
 }
 
 /// Takes the steps that are due. If it `is_last`, none waits for a later comparison.
@@ -78,12 +83,12 @@ async fn advance(update: &mut Update<'_>, is_last: bool) -> Result<Incident, Ref
     update.show().await
 }
 
-fn open_rows(id: &str, shown: &Incident, has_ticked: bool) -> Finding {
+fn safe_closing(id: &str, has_ticked: bool) -> String {
     let ticked = if has_ticked { "; the rows that you named are ticked all the same" } else { "" };
-    Finding::new(HarmKind::Exposes, format!("the incident has {}, and stays open", shown.headline())).remedy(format!(
+    format!(
         "see `keyward incident status {id}`, name each row that no longer works with `-revoked=ROW`, or accept the rest \
          with `-force -reason=TEXT`{ticked}"
-    ))
+    )
 }
 
 /// Ticks the rows with these ids or places.

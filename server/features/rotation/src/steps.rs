@@ -96,8 +96,9 @@ pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: 
         pause::ensure_resumed(scope.worker)?;
     }
 
-    let force = request.force.is_all();
-    if matches!(step, Step::Rollback) && !force && matches!(rotation.state, State::Promoted | State::OverlapDone) {
+    let force = request.force.covers(harm_of_forcing(rotation));
+    let may_leak = request.force.covers(HarmKind::Exposes);
+    if matches!(step, Step::Rollback) && !may_leak && matches!(rotation.state, State::Promoted | State::OverlapDone) {
         let secret = kv::continuation(scope)?;
         if scope.mount.is_local() {
             SecretStore::ensure_not_leaked(&secret, rotation.id.0, rotation.from)?;
@@ -119,10 +120,15 @@ pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: 
     })
 }
 
+/// A forced step gives up a failing call, after which a credential may stay valid. Otherwise it ends a wait for programs.
+fn harm_of_forcing(rotation: &Rotation) -> HarmKind {
+    let is_ending = matches!(rotation.state, State::Completing | State::RollingBack | State::Aborted | State::Failed);
+    if is_ending && !rotation.waits_to_revoke() { HarmKind::Exposes } else { HarmKind::InUse }
+}
+
 /// A completion waits for the overlap and for the users of the old value, unless the caller accepts that harm.
 async fn completion(scope: &Scope<'_>, rotation: &Rotation, accepted: &Accepted) -> Result<Event, Refusal> {
-    let is_waiting = matches!(rotation.state, State::Promoted | State::OverlapDone);
-    let is_forced = if is_waiting { accepted.covers(HarmKind::InUse) } else { accepted.is_all() };
+    let is_forced = accepted.covers(harm_of_forcing(rotation));
     let found = Box::pin(usage::of(scope, rotation, is_forced)).await?;
     let is_unused = found.as_ref().is_some_and(Usage::is_unused);
 

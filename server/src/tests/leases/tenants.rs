@@ -44,7 +44,7 @@ fn a_forced_deletion_revokes_what_it_can() {
     with_engine(async |worker, clock| {
         with_leases(worker, "shop").await;
         systems(|systems| systems.down.insert("b"));
-        root(worker, "DELETE", "sys/tenants/shop?force=true", Value::Null).await;
+        root(worker, "DELETE", "sys/tenants/shop?force=exposes", Value::Null).await;
         for attempts in 1..=3 {
             root(worker, "GET", "sys/tenants/shop", Value::Null).await;
             delete_all(worker).await;

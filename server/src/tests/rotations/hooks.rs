@@ -190,7 +190,10 @@ fn a_withdrawn_value_is_revoked_once_it_is_unused() {
         let waiting = root.step("rollback", json!({})).await;
         assert!(waiting["pending"]["cause"].to_string().contains("a program may have it"), "{waiting}");
         assert!(waiting["warnings"].to_string().contains(&format!("version {version} is cached by")), "{waiting}");
-        assert_eq!(root.step("rollback", json!({ "force": true, "reason": "test" })).await["state"], "rolled_back");
+        assert_eq!(
+            root.step("rollback", json!({ "force": ["in-use"], "reason": "test" })).await["state"],
+            "rolled_back"
+        );
         calls.try_recv().unwrap();
     });
 }

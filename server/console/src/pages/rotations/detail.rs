@@ -78,13 +78,13 @@ pub(super) async fn step(context: &Context) -> Outcome {
     let step = steps.into_iter().find(|step| step.name() == context.param("step"));
     let step = step.ok_or_else(|| Failure::invalid("A rotation has no such step."))?;
     let reason = context.given("reason");
-    let force = context.has("force");
-    if force && reason.is_none() {
+    let force = context.accepted_in("force")?;
+    if !force.is_none() && reason.is_none() {
         return Err(Failure::invalid("Give a reason for not waiting."));
     }
 
     let id = [context.param("id")];
-    let ending = FinalStep { force: force.into(), reason: reason.clone(), ..FinalStep::default() };
+    let ending = FinalStep { force, reason: reason.clone(), ..FinalStep::default() };
     let call = match step {
         Step::Complete => routes::COMPLETE_ROTATION.at(id, &ending),
         Step::Rollback => routes::ROLL_BACK_ROTATION.at(id, &ending),
