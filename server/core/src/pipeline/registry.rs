@@ -8,7 +8,6 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 use tokio::task::JoinHandle;
 
-use crate::authorization::secret::Authorizer;
 use crate::authorization::secret::{Authorizer, VersionSelector};
 use crate::error::Refusal;
 use crate::identity::external;
