@@ -38,6 +38,7 @@ mod sdk;
 mod search;
 mod secrets;
 mod ssh;
+mod team_file;
 mod tenant_features;
 mod tenants;
 mod transit;

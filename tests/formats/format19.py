@@ -9,9 +9,13 @@ def fill(s: Sample) -> None:
 
 
 def team(s: Sample) -> None:
-    """The entity records that `machine add` made it."""
-    s.post("sys/machines", {"name": "sampled"})
-    s.check("sys/machines/sampled")
+    """Only the marks on the entities make the plan enable one machine, and leave the other alone."""
+    s.post("sys/machines", {"name": "sampled", "address": "unused"})
+    s.post("identity/entity/name/unmanaged", {"metadata": {"kind": "machine"}})
+    listed = s.get("sys/team")["data"]["file"]
+    s.post("sys/team/apply", {"file": listed.replace("sampled = {}\n", "")})
+
+    s.check("sys/team/plan", {"file": listed}, without="removed changed skipped revocations next_steps findings")
 
 
 def offline(s: Sample) -> None:

@@ -39,6 +39,7 @@ mod served;
 mod server;
 mod server_choice;
 mod stored_logins;
+mod team;
 mod transit;
 mod typos;
 mod variables;

@@ -253,3 +253,38 @@ class Team(unittest.TestCase):
             self.assertEqual(log_in("not-added@acme.example", False, subject="other"), [])
         for address, reached in (("bob@acme.example", ["app"]), ("eve@acme.example", None)):
             self.assertEqual(log_in("bob@acme.example", userinfo={"email": address, "email_verified": True}), reached)
+
+
+class TeamInGit(unittest.TestCase):
+    server = Node(sections='[tenants]\ndestinations = ["127.0.0.1"]')
+    setUp, shell, log_in = Team.setUp, Team.shell, Team.log_in
+
+    def test_a_pull_request_plans_and_a_merge_applies(self):
+        (team,) = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
+        issuer = f"issuer = {json.dumps(self.issuer.url)}, issuer_ca = {json.dumps(pathlib.Path(CA.files[0]).read_text())}"
+        team = team.replace("{ github =", f"{{ {issuer}, github =")
+        (FOLDER / "team.toml").write_text(team)
+        self.shell("keyward team apply team.toml")
+        self.shell("keyward team export > export.toml; keyward team apply export.toml -dry-run")
+
+        def job(machine, ref, event):
+            claims = {"aud": self.node.url, "repository_id": "43", "repository": "acme/access"}
+            jwt = self.issuer.sign(**claims, ref=ref, event_name=event)
+            return self.log_in(f"github-{machine}/login", role=machine, jwt=jwt)
+
+        self.assertIsNone(job("team-apply", "refs/pull/1/merge", "pull_request"))
+        self.assertIsNone(job("team-plan", "refs/heads/main", "push"))
+        planner = job("team-plan", "refs/pull/1/merge", "pull_request")
+        applier = job("team-apply", "refs/heads/main", "push")
+
+        (FOLDER / "team.toml").write_text(team.replace("id = 42", 'id = 42, branch = "release"'))
+        plan = self.shell("keyward team apply team.toml -dry-run", status=3, VAULT_TOKEN=planner)
+        self.assertIn("~ let `deploy` log in on the branch release, in place of main", plan)
+        self.shell("keyward team apply team.toml", status=2, VAULT_TOKEN=planner)
+        self.shell("keyward team apply team.toml", VAULT_TOKEN=applier)
+        self.shell("keyward team apply team.toml -dry-run", VAULT_TOKEN=planner)
+
+        claims = {"aud": self.node.url, "repository_id": "42", "repository": "acme/shop", "event_name": "push"}
+        for branch, logs_in in (("main", False), ("release", True)):
+            jwt = self.issuer.sign(**claims, ref=f"refs/heads/{branch}")
+            self.assertEqual(bool(self.log_in("github-deploy/login", role="deploy", jwt=jwt)), logs_in, branch)

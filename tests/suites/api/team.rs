@@ -4,6 +4,7 @@ mod approvals;
 mod credentials;
 mod entries;
 mod evidence;
+mod file;
 mod incidents;
 mod inviters;
 mod lifecycle;

@@ -178,7 +178,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 };
 
                 // A change of the metadata must not change who made the entity.
-                let is_added = if is_new { membership::adds_member(context) } else { names::was_added(&entity) };
+                let is_added = if is_new { membership::adds_member(context) } else { names::is_managed(&entity) };
                 entity.history.is_added = Some(is_added);
 
                 let before = entity.metadata.clone();

@@ -24,7 +24,7 @@ use keyward_model::Id;
 
 pub use self::directory::{Directory, Listing, Member, listing};
 pub use self::label::{label, label_of_id, label_of_login, labels_of_logins, may_see_labels};
-pub use self::party::{KIND_KEY, Login, Party, display_name, was_added};
+pub use self::party::{KIND_KEY, Login, Party, display_name, is_managed};
 use crate::error::Refusal;
 use crate::identity::subjects::records::AliasName;
 use crate::identity::subjects::rows;

@@ -128,11 +128,11 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     respond(&ADD_MACHINE, &steps.finish(result).await?)
 }
 
-/// Whether [`add`] made a machine, and not the first login with a role that was written by hand.
+/// Whether a member has the form that [`add`] gives it, with a role of its own. A first login gives it no such form.
 pub(crate) fn was_added(worker: &Worker, party: &Party) -> Result<bool, Refusal> {
     let Some(id) = party.id else { return Ok(false) };
     let entity = subjects::entity(&mut Applied::of(worker)?, id)?;
-    Ok(entity.as_ref().is_some_and(names::was_added))
+    Ok(entity.is_some_and(|entity| entity.metadata.contains_key(KIND_KEY)))
 }
 
 /// Whether a login's own role was deleted, or was made anew with another role id.

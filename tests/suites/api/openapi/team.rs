@@ -32,6 +32,10 @@ fn team() {
     assert!(api.call("showAccess", &ann)["data"]["rights"][0].is_object());
     api.call("reportAccess", &json!({}));
     api.call("renewAccess", &json!({}));
+    let file = api.call("exportTeam", &json!({}))["data"]["file"].take();
+    let wider = json!({ "file": file.as_str().unwrap().replace("[people]\n", "[people]\ndora = {}\n") });
+    assert_eq!(api.post("planTeam", &wider)["data"]["outcome"]["added"], json!(["add the person `dora`"]));
+    api.post("applyTeam", &wider);
     api.post("removeAccess", &entry);
     api.refused("removeAccess", &json!({ "body": with(&entry, &json!({ "who": "nobody" })) }));
 

@@ -65,8 +65,9 @@ pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
         .to_owned()
 }
 
-/// Whether a command for teams made an entity. Earlier releases left only [`KIND_KEY`] as a mark.
-pub fn was_added(entity: &Entity) -> bool {
+/// Whether a command for teams made an entity, so that a team file may disable it. Earlier releases left only
+/// [`KIND_KEY`] as a mark.
+pub fn is_managed(entity: &Entity) -> bool {
     entity.history.is_added.unwrap_or_else(|| entity.metadata.contains_key(KIND_KEY))
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use keyward_api::offline::age;
 use keyward_core::error::Refusal;
-use keyward_core::identity::sender::Binding;
 use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::subject::auth_mount_name;
@@ -90,7 +89,7 @@ fn person(roster: &Roster, known: &Known, usual_provider: Option<Id>) -> String 
 fn machine(steps: &Steps<'_>, roster: &Roster, known: &Known) -> Result<String, Refusal> {
     let worker = steps.context.worker;
     let login = settings::of(worker, &known.party)?.unwrap_or_default();
-    let binds = roster.entity(known.id).is_some_and(|entity| entity.metadata.contains_key(Binding::REQUIRED_KEY));
+    let binds = roster.binds(known.id);
 
     let text = |value: Option<String>| value.as_deref().map(string);
     let flag = |is_set: bool| is_set.then(|| "true".to_owned());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_api::team::Level;
 use keyward_core::error::Refusal;
+use keyward_core::identity::sender::Binding;
 use keyward_core::identity::subjects::records::{Entity, GroupKind};
 use keyward_core::pipeline::names::{self, Directory, Kind, Party};
 use keyward_core::runtime::worker::Worker;
@@ -94,7 +95,7 @@ impl Roster {
         }
 
         let entity = party.id.and_then(|id| self.entity(id));
-        let is_managed = entity.is_some_and(names::was_added);
+        let is_managed = entity.is_some_and(names::is_managed);
         let is_unlisted = party.disabled && entity.is_some_and(|entity| entity.history.is_unlisted);
         let end = if members::is_blocked(worker, party)? {
             Some("is offboarded or blocked")
@@ -115,6 +116,11 @@ impl Roster {
 
     pub(super) fn entity(&self, id: Id) -> Option<&Entity> {
         self.directory.members.get(&id).map(|member| &member.entity)
+    }
+
+    /// Whether each login of this entity must bind its token.
+    pub(super) fn binds(&self, id: Id) -> bool {
+        self.entity(id).and_then(|entity| entity.metadata.get(Binding::REQUIRED_KEY)).is_some_and(|it| it == "true")
     }
 
     /// Whether this is a group whose members no provider sets.

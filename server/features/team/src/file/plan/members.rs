@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use keyward_api::team::{NewMachine, NewPerson};
 use keyward_core::error::Refusal;
-use keyward_core::identity::sender::Binding;
 use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::subject::auth_mount_name;
@@ -259,7 +258,7 @@ impl<'p> Planner<'p, '_> {
         }
 
         let path = self.entity_path(&self.holder_of(known));
-        let binds = self.roster.entity(known.id).is_some_and(|it| it.metadata.contains_key(Binding::REQUIRED_KEY));
+        let binds = self.roster.binds(known.id);
         if binds != wanted.bind {
             let gain = if wanted.bind { Gain::None } else { Gain::Membership };
             let text =
