@@ -127,7 +127,7 @@ fn a_misspelt_name_is_told_from_one_that_was_removed() {
         assert!(refusal.contains("did you mean `OLD_KEY_2`?"), "{line}: {refusal}");
         for name in ["OLD_KEY_1", "NEVER_SET"] {
             let warning = home.run(&line.replace("NAME", name)).expect(0).err;
-            assert!(!warning.contains("did you mean"), "{line}: {warning}");
+            assert!(warning.contains("warning: ") && warning.contains(name), "{line}: {warning}");
         }
     }
     assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b", "OLD_KEY_2": "two"}));
