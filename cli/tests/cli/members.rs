@@ -133,6 +133,22 @@ fn a_role_made_as_in_vault_keeps_its_name_and_ends_with_its_deletion() {
 }
 
 #[test]
+fn an_entity_with_a_generated_name_is_listed_under_its_role() {
+    script(
+        r"keyward auth enable approle
+        keyward write auth/approle/role/pay-api role_id=of-pay
+        accessor=$(keyward read -field=accessor sys/auth/approle)
+        keyward write identity/entity-alias name=of-pay mount_accessor=$accessor
+        keyward access allow pay-api read secret/prod/pay
+
+        keyward access list | grep '^pay-api '
+        keyward machine list > machines
+        [ $(grep -c '^pay-api ' machines) = 1 ]
+        fails 1 grep entity_ machines",
+    );
+}
+
+#[test]
 fn the_lines_of_a_machine_end_no_secret_id() {
     script(
         r"keyward machine add billing -field=instructions > first

@@ -66,6 +66,7 @@ pub static ENGINE: Engine = Engine {
         names: |worker, mount| rows::role_names(worker, mount.id),
         find: roles::holder,
         aliases: |_, _, _| Ok(Vec::new()),
+        role_of_alias: roles::name_by_id,
         obstacle: None,
     }),
     ..Engine::AUTH

@@ -125,6 +125,7 @@ pub(super) const fn method<T: TokenRole>() -> Engine {
             names: names::<T>,
             find: holder::<T>,
             aliases: |_, _, _| Ok(Vec::new()),
+            role_of_alias: |_, _, _| Ok(None),
             obstacle: Some(obstacle::<T>),
         }),
         supports_lockout: false,

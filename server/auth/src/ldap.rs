@@ -49,6 +49,7 @@ pub static ENGINE: Engine = Engine {
         names: accounts::names,
         find: accounts::holder,
         aliases: accounts::aliases_of_login,
+        role_of_alias: |_, _, _| Ok(None),
         obstacle: None,
     }),
     ..Engine::AUTH

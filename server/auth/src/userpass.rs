@@ -41,6 +41,7 @@ pub static ENGINE: Engine = Engine {
         names: users::names,
         find: users::holder,
         aliases: |_, _, _| Ok(Vec::new()),
+        role_of_alias: |_, _, _| Ok(None),
         obstacle: None,
     }),
     ..Engine::AUTH

@@ -139,6 +139,11 @@ fn fresh(draft: &Draft<'_>, name: &str) -> Role {
     Role::new(name, Id::random(draft.entropy()), Id::random(draft.entropy()).to_uuid())
 }
 
+/// The name of the role with this role id.
+pub(super) fn name_by_id(worker: &Worker, mount: &Mount, role_id: &str) -> Result<Option<String>, Refusal> {
+    Ok(rows::role_by_id(&mut Applied::of(worker)?, mount.id, role_id)?.map(|role| role.name))
+}
+
 /// Removes a role with its secret ids, if it exists.
 pub(crate) fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
     let Some(role) = rows::role(draft, mount, name)? else { return Ok(()) };

@@ -136,6 +136,8 @@ pub struct Accounts {
     pub find: fn(&Worker, &Mount, &str) -> Result<Option<Account>, Refusal>,
     /// Returns the aliases of those who log in with a name, where a directory may give them others.
     pub aliases: fn(&Worker, &Mount, &str) -> Result<Vec<String>, Refusal>,
+    /// Returns the name of the role that has an alias, where each role has one of its own.
+    pub role_of_alias: fn(&Worker, &Mount, &str) -> Result<Option<String>, Refusal>,
     /// Set if an account admits several callers.
     pub obstacle: Option<Obstacle>,
 }

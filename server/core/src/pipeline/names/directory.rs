@@ -8,6 +8,7 @@ use keyward_model::{Id, OrderBy as _, Table};
 use keyward_state::draft::open;
 use tokio::task::coop::consume_budget;
 
+use super::party::is_generated;
 use super::{KIND_KEY, Kind, Login, Party, accounts};
 use crate::error::Refusal;
 use crate::identity::subjects::ancestors;
@@ -164,8 +165,11 @@ impl Directory {
             }
 
             let mut logins = aliases.iter().flat_map(|alias| alias.login_names().chain(alias.email.as_deref()));
-            if logins.any(matches) || entity.name == text || matches(&super::display_name(entity, aliases)) {
+            let name = super::display_name(entity, aliases);
+            if logins.any(matches) || entity.name == text || matches(&name) {
                 found.push(Party::of_entity(worker, entity, aliases)?);
+            } else if is_generated(&name) {
+                found.extend(Some(Party::of_entity(worker, entity, aliases)?).filter(|party| matches(&party.name)));
             }
         }
 

@@ -54,9 +54,7 @@ pub struct Login {
 
 /// The name that was chosen for an entity; failing that, its e-mail address or the name of a login.
 pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
-    let random = entity.name.strip_prefix("entity_").and_then(|rest| rest.get(..8));
-    let is_generated = random.is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
-    let first = aliases.iter().min_by_key(|alias| alias.created).filter(|_| is_generated);
+    let first = aliases.iter().min_by_key(|alias| alias.created).filter(|_| is_generated(&entity.name));
     first
         .and_then(|alias| {
             alias.email.as_deref().or_else(|| alias.login_names().last()).or_else(|| alias.approle_name())
@@ -69,6 +67,12 @@ pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
 /// [`KIND_KEY`] as a mark.
 pub fn is_managed(entity: &Entity) -> bool {
     entity.history.is_added.unwrap_or_else(|| entity.metadata.contains_key(KIND_KEY))
+}
+
+/// Whether the server made up the name of an entity.
+pub(super) fn is_generated(name: &str) -> bool {
+    let random = name.strip_prefix("entity_").and_then(|rest| rest.get(..8));
+    random.is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
 impl Party {
@@ -117,10 +121,15 @@ impl Party {
             _ if logins.is_empty() || logins.iter().any(|login| login.is_person) => Kind::Person,
             _ => Kind::Machine,
         };
+
+        // The alias of an AppRole that has never logged in may not know the name of its role.
+        let name = display_name(entity, aliases);
+        let role = logins.iter().find_map(|login| login.role.as_ref()).filter(|_| is_generated(&name));
+        let name = role.cloned().unwrap_or(name);
         Ok(Self {
             disabled: entity.disabled,
             removed: entity.is_removed(),
-            ..Self::new(kind, display_name(entity, aliases), Some(entity.id), logins)
+            ..Self::new(kind, name, Some(entity.id), logins)
         })
     }
 
@@ -185,12 +194,11 @@ impl Login {
             role: accounts(mount).and_then(|accounts| alias.metadata.get(accounts.metadata_key?)).cloned(),
             is_person: mount.assumes_person(),
         };
-        // Anybody who may write the alias can state this name, so it counts only if the role has this role id.
+        // Only a login writes its role into the alias.
         if login.role.is_none()
-            && let Some(name) = alias.approle_name().filter(|name| is_valid_name(name))
-            && let Some(own) = Self::of_account(worker, mount, name)?.filter(|own| own.alias == login.alias)
+            && let Some(accounts) = accounts(mount)
         {
-            login.role = own.role;
+            login.role = (accounts.role_of_alias)(worker, mount, &alias.place.name)?;
         }
         if mount.admits_people()
             && login.role.is_some()
