@@ -60,6 +60,25 @@ fn advised(message: &str) -> &str {
 }
 
 #[test]
+fn a_store_is_enabled_again_only_with_the_same_settings() {
+    let fixture = Fixture::start();
+    let address = &fixture.server.address;
+    let same = format!("secrets enable -path=vault -store={address} -store-mount=store -token-file=token openbao");
+    assert!(fixture.out(&same).contains("nothing was changed"));
+
+    for (other, setting) in [
+        (same.replace("-store-mount=store", "-store-mount=secret"), "mount"),
+        (same.replace("-token-file=token", "-role-id=shop -secret-id=@token"), "_id"),
+        (same.replace("-path=vault", "-path=store"), "type"),
+        ("secrets enable -path=vault kv-v2".to_owned(), "type"),
+    ] {
+        let said = fixture.run(&other).expect(2).err;
+        assert!(said.contains(&format!("{setting}`: see")), "{other}: {said}");
+    }
+    assert_eq!(fixture.out("kv get -field=VENDOR vault/prod/a").trim(), "new");
+}
+
+#[test]
 fn a_search_takes_a_name_with_its_mount() {
     let fixture = Fixture::start();
     for mount in MOUNTS {

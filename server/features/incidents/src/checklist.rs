@@ -153,6 +153,9 @@ fn of_item(record: &Record, id: &str, item: &Item) -> Row {
         _ if item.suspended => {
             ("it is only blocked: contain it, unless the alarm was false".into(), &[Action::Contain])
         }
+        ItemState::Refused if crate::inventory::setting_kind(item).is_some() => {
+            (format!("it has stopped, and could not be handed over{remark}"), &[Action::Retry, Action::HandOver])
+        }
         ItemState::Refused => (format!("it could not be ended{remark}"), &[Action::Retry]),
         _ if record.summary.id.is_empty() => (format!("opening the incident ends it{remark}"), &[]),
         _ => (format!("it has not ended yet{remark}"), &[Action::Retry]),

@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{Client, PATH, add_authority, fates, open_kinds, open_rows, pairs, with_alice};
-use crate::testing::on_a_node;
 use crate::testing::people::{PASSWORD, as_root, log_in, person};
+use crate::testing::{on_a_node, send_request};
 use crate::tests::changes::Team;
+use crate::tests::egress_rules::{rules, verdict};
 
 const LOGIN: &str = "auth/approle/login";
 const ORPHAN: &str = "auth/token/create-orphan";
@@ -224,6 +225,30 @@ fn unblocking_needs_an_approval_and_a_plan_counts_the_approvers() {
         let summary = format!("lift the block of {target} ({id}), so that its earlier tokens work again");
         team.needs_approval("POST", &format!("{PATH}/{id}/lift"), &json!({}), &summary).await;
         assert!(carol.works().await);
+    });
+}
+
+#[test]
+fn a_successor_gets_egress_rules_only_with_an_approval() {
+    const HOST: &str = "api.example.com";
+
+    on_a_node(async |worker, _| {
+        let team = Team::new(worker).await;
+        let carol = Client { worker, token: person(worker, "carol", &["admin"], &[], false).await.token };
+        let list = rules(&[HOST]).to_string();
+        assert_eq!(send_request(worker, &carol.token, "PUT", "sys/egress/secret/prod/", &list).await.0, 200);
+        team.require(1).await;
+
+        let body = json!({ "principal": "carol", "offboard": true, "successor": "bob" });
+        let incident = team.passes("POST", PATH, &body).await["data"].take();
+        assert!(!carol.works().await);
+        assert_eq!(verdict(worker, "secret/prod/a", HOST), "author");
+        assert!(incident["rows"].to_string().contains("could not be handed over"), "{incident}");
+
+        let keep = format!("{PATH}/{}/keep", incident["summary"]["id"].as_str().unwrap());
+        let items = json!({ "items": [id_of(&incident, "egress rule list")], "successor": "bob" });
+        team.needs_approval("POST", &keep, &items, "take over the egress rules of secret/prod/").await;
+        assert_eq!(verdict(worker, "secret/prod/a", HOST), "allowed");
     });
 }
 
