@@ -261,7 +261,8 @@ class TeamInGit(unittest.TestCase):
 
     def test_a_pull_request_plans_and_a_merge_applies(self):
         (team,) = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
-        issuer = f"issuer = {json.dumps(self.issuer.url)}, issuer_ca = {json.dumps(pathlib.Path(CA.files[0]).read_text())}"
+        authority = pathlib.Path(CA.files[0]).read_text()
+        issuer = f"issuer = {json.dumps(self.issuer.url)}, issuer_ca = {json.dumps(authority)}"
         team = team.replace("{ github =", f"{{ {issuer}, github =")
         (FOLDER / "team.toml").write_text(team)
         self.shell("keyward team apply team.toml")

@@ -3,7 +3,7 @@
 
 use keyward_api::import::content;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::{Alias, AliasName, Entity, Group, GroupAlias, GroupKind};
+use keyward_core::identity::subjects::records::{Alias, AliasName, Entity, Group, GroupAlias, GroupKind, History};
 use keyward_core::identity::subjects::{ancestors, change, rows, validation};
 use keyward_core::pipeline::import::{
     ImportInput, ImportTarget, Importer, Prepared, missing_dependency, mount_of, parse_id, state_of, unknown_format,
@@ -25,7 +25,12 @@ pub(super) const IMPORTERS: &[Importer] = &[
         object: "imported entities",
         read_state: |draft, at| {
             let found = rows::entity(draft, parse_id(at.name)?)?;
-            found.map(|entity| state_of(&Entity { updated: Timestamp(0), merged: Vec::new(), ..entity })).transpose()
+            let state = |mut entity: Entity| {
+                // The ledgers of earlier releases have no such mark.
+                entity.history.is_added = None;
+                state_of(&Entity { updated: Timestamp(0), merged: Vec::new(), ..entity })
+            };
+            found.map(state).transpose()
         },
         prepare: entity,
         remove: remove_entity,
@@ -91,7 +96,7 @@ fn entity<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'
         created,
         updated: created,
         merged,
-        history: Default::default(),
+        history: History { is_added: Some(false), ..History::default() },
     };
 
     Ok(Prepared::new(move |draft| {

@@ -26,7 +26,7 @@ fn company(people: usize) -> String {
 }
 
 /// Plans a file within two seconds, while another client's reads do not wait for it.
-fn plan(server: &Server, file: &str) -> Value {
+fn plan(server: &Server, token: &str, file: &str) -> Value {
     let is_done = AtomicBool::new(false);
     let read = |mut reader: Client| {
         let mut longest = Duration::ZERO;
@@ -39,10 +39,10 @@ fn plan(server: &Server, file: &str) -> Value {
     };
 
     std::thread::scope(|scope| {
-        let reader = server.client();
+        let reader = server.client().with_token(token);
         let reads = scope.spawn(move || read(reader));
         let start = Instant::now();
-        let response = server.client().post("sys/team/plan", &json!({ "file": file }));
+        let response = server.client().with_token(token).post("sys/team/plan", &json!({ "file": file }));
         let took = start.elapsed();
         is_done.store(true, Ordering::Relaxed);
 
@@ -57,17 +57,22 @@ fn plan(server: &Server, file: &str) -> Value {
 fn a_company_is_planned_in_two_seconds_and_applied_in_one_command() {
     let people = if suite::long() { 1000 } else { 100 };
     let file = company(people);
-    let server = Server::dev();
-    let mut root = server.client();
+
+    // The log of a development server has no room for such a command.
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::durable(&folder.path().join("data"));
+    let token = server.initialise();
+    let mut root = server.client().with_token(&token);
+    root.put("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
     root.post("secret/data/probe", &json!({ "data": { "key": "value" } })).expect(200);
 
     // Members, groups, memberships and entries.
     let additions = 3 * people + people / 10 + people + 4 * people;
-    assert_eq!(plan(&server, &file)["added"].as_array().unwrap().len(), additions);
+    assert_eq!(plan(&server, &token, &file)["added"].as_array().unwrap().len(), additions);
     data(root.post("sys/team/apply", &json!({ "file": file })));
-    assert_eq!(plan(&server, &file), json!({}));
+    assert_eq!(plan(&server, &token, &file), json!({}));
 
-    assert_eq!(plan(&server, "[end]")["removed"].as_array().unwrap().len(), additions - people / 10);
+    assert_eq!(plan(&server, &token, "[end]")["removed"].as_array().unwrap().len(), additions - people / 10);
     data(root.post("sys/team/apply", &json!({ "file": "[end]" })));
     assert_eq!(data(root.get("sys/access/entries"))["entries"], json!([]));
 }

@@ -66,7 +66,8 @@ pub fn display_name(entity: &Entity, aliases: &[Alias]) -> String {
 /// Whether a command for teams made an entity, so that a team file may disable it. Earlier releases left only
 /// [`KIND_KEY`] as a mark.
 pub fn is_managed(entity: &Entity) -> bool {
-    entity.history.is_added.unwrap_or_else(|| entity.metadata.contains_key(KIND_KEY))
+    let kind = entity.metadata.get(KIND_KEY).map(String::as_str);
+    entity.history.is_added.unwrap_or(matches!(kind, Some("person" | "machine")))
 }
 
 /// Whether the server made up the name of an entity.
