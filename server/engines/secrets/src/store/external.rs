@@ -95,14 +95,10 @@ impl SecretStore {
                 return Ok(Sent { answer, outcome, is_unchanged: true });
             }
 
-            // Check-and-set ensures that the store replaces the version that was judged.
-            let has_no_cas = matches!(
-                change,
-                Change::Write { cas: None, .. }
-                    | Change::Patch { cas: Ok(None), .. }
-                    | Change::SetKeys { cas: None, .. }
-            );
-            let judged = verdict.version.filter(|_| has_no_cas && provider.counts_versions());
+            // An edit of keys always uses check-and-set, so it replaces the version that was judged. Any other write
+            // keeps its caller's, since an added one would meet the store's `cas_required`.
+            let is_merged = matches!(change, Change::SetKeys { cas: None, .. });
+            let judged = verdict.version.filter(|_| is_merged && provider.counts_versions());
             match Box::pin(send_change(authorization, &*provider, judged)).await {
                 Err(Refusal::Store(fault))
                     if *fault == Fault::CasMismatch && judged.is_some() && retries < RETRIES_MAX =>
