@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use keyward_api::import::{ItemResult, Outcome};
+use keyward_api::outcome::Finding;
 use keyward_model::OrderBy as _;
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
@@ -26,6 +27,7 @@ pub struct Report {
     remarks: BTreeMap<(Topic, String), NameList>,
     /// Remarks about the snapshot as a whole, which a second pass does not find again.
     general: BTreeMap<(Topic, String), NameList>,
+    findings: Vec<Finding>,
 }
 
 #[derive(Default)]
@@ -121,6 +123,11 @@ impl Report {
         Self { general: self.general.clone(), ..Self::default() }
     }
 
+    /// The harm that the server has found.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
     /// Records something that Keyward does not support.
     pub(super) fn unsupported(&mut self, name: &str, why: String) {
         self.general.entry((Topic::Skipped, why)).or_default().add(name);
@@ -155,7 +162,7 @@ impl Report {
         let is_gone = matches!(item.state, State::Removed);
         row.source_count += u64::from(!is_gone);
 
-        let Some(ItemResult { mut outcome, note, outdated }) = done.cloned() else {
+        let Some(ItemResult { mut outcome, note, outdated, findings }) = done.cloned() else {
             return match &item.state {
                 State::BuiltIn => row.built_in.push(display_text()),
                 State::Skipped(why) => {
@@ -165,6 +172,11 @@ impl Report {
                 _ => row.expired += 1,
             };
         };
+
+        if is_plan && !findings.is_empty() {
+            remark(Topic::Removed, "-replace erases its current value for good, which needs -force=erases");
+        }
+        self.findings.extend(findings);
 
         match outcome {
             Outcome::Same if is_gone => return,

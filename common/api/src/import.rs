@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 pub use crate::Hidden;
+use crate::outcome::Finding;
 
 /// Maximum items per request.
 pub const ITEMS_MAX: usize = 256;
@@ -104,12 +105,15 @@ pub struct ItemResult {
     /// Whether the item was rejected although it was imported from an earlier snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
+    /// The harm of `overwrite`: in a dry run all of it, and otherwise what the request has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 impl ItemResult {
     /// Creates a result that is not outdated.
     pub fn new(outcome: Outcome, note: Option<String>) -> Self {
-        Self { outcome, note, outdated: false }
+        Self { outcome, note, outdated: false, findings: Vec::new() }
     }
 }
 

@@ -354,7 +354,8 @@ fn later_snapshot_imports_vault_changes_and_preserves_local_ones() {
 
     open(address, &ours, &first, &keys, &[]).fails("a later snapshot of this Vault was already imported");
     let overwrite = ["-replace=vault-secret/both", "-replace=vault-secret/removed-and-changed", "-root-tokens"];
-    open(address, &ours, &second, &keys, &overwrite).succeeds();
+    open(address, &ours, &second, &keys, &overwrite).fails("-force=erases");
+    open(address, &ours, &second, &keys, &[overwrite.as_slice(), &["-force=erases"]].concat()).succeeds();
     let mut old_root = cluster.client(cluster.others(&[follower])[0]).with_token(&vault.root);
     let now =
         ["vault-secret/data/both", "vault-secret/data/here", "secret/data/same"].map(|path| read(&mut old_root, path));

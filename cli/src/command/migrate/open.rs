@@ -18,7 +18,7 @@ use keyward_migrate::{Import, Options, Reporter};
 use super::EXIT_DIFFERENT;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::shared::confirm::Force;
+use crate::shared::confirm::{Force, guard};
 use crate::shared::first_keys::NewKeys;
 use crate::shared::responses::read_or_default;
 use crate::terminal::input;
@@ -70,7 +70,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
 
     let snapshot = unlock::open(session, open)?;
     let (mut import, planned) =
-        Import::plan((!is_uninitialized).then_some(client), &snapshot, &open.options, session, prompt_for_name)?;
+        Import::plan((!is_uninitialized).then(|| client.clone()), &snapshot, &open.options, session, prompt_for_name)?;
 
     let is_table = session.output.is_for_person();
     if is_table {
@@ -80,6 +80,11 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return if is_table { Ok(()) } else { session.output.document(&planned.document(&snapshot, true)) };
     }
     session.output.check_field(&planned.document(&snapshot, false))?;
+
+    open.force.confirm(planned.findings().to_vec())?;
+    if !is_uninitialized {
+        import.connect(guard(&session.output, &client, &open.force.accepted()));
+    }
 
     let started = Instant::now();
     let mut done = planned.again();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_api::import::{BatchResult, ITEMS_MAX, Item, ItemResult, Outcome};
+use keyward_api::outcome::Finding;
 use keyward_api::routes::engines::IMPORT_ITEMS;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
@@ -22,6 +23,7 @@ use keyward_core::tables::ledger::{Comparison, Entry, Ledger, digest};
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::{Tables, ledger, mounts};
 use keyward_model::Id;
+use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
 use keyward_wire::response::ApiResponse;
@@ -233,11 +235,11 @@ impl BatchImport<'_> {
         let agree = ours.is_some() && state == ours;
         let merges = prepared.is_some_and(|prepared| prepared.merges);
         let outcome = Comparison { before, theirs, ours, agree, merges, overwrite: item.overwrite }.outcome();
-        let done = ItemResult::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
+        let mut done = ItemResult::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
 
-        let (change, changed) = match (outcome, prepared) {
-            (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, (prepared.put)(draft)),
-            (Outcome::Removed, _) => (Change::Removed, (importer.remove)(draft, at)),
+        let (change, to_put) = match (outcome, prepared) {
+            (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, Some(prepared)),
+            (Outcome::Removed, _) => (Change::Removed, None),
             // An object that existed before the first import never becomes owned by the source, even if the two are
             // identical.
             (Outcome::Same, _) if before.is_some() && (theirs.is_some() || !importer.keeps_removals) => {
@@ -246,11 +248,27 @@ impl BatchImport<'_> {
             }
             _ => return Ok(done),
         };
+
+        let apply = |draft: &mut Draft<'_>| match to_put {
+            Some(prepared) => (prepared.put)(draft),
+            None => (importer.remove)(draft, at),
+        };
+        // An item that was not changed here follows what Vault's clients did at the source, and keeps their results.
+        let changed = if item.overwrite && before.map(|before| before.ours) != ours {
+            SecretStore::judge_import(draft, at.operator, at.mount, at.path, apply)
+                .map(|finding| done.findings.extend(finding.map(Finding::identified)))
+        } else {
+            apply(draft)
+        };
         match changed {
             Ok(()) | Err(Refusal::AbsentBecause(_)) if self.dry_run => return Ok(done),
             // The mount still holds the items whose removal was only previewed.
             Err(Refusal::Forbidden(_)) if self.dry_run && change == Change::Removed => return Ok(done),
             changed => changed?,
+        }
+
+        if let Some(finding) = done.findings.iter().find(|it| !self.context.request.accepted().accepts(it)) {
+            return Err(Refusal::Forbidden(finding.to_string().into()));
         }
 
         // The source may still run, and both servers would drop and rotate the same accounts.

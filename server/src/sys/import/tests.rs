@@ -8,7 +8,7 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use crate::testing::{on_a_node, records, send_request};
+use crate::testing::{execute_request, on_a_node, records, request_with, send_request};
 use crate::tests::regions::{Via, is_refused, limit};
 
 const SOURCE: &str = "sys/import/6f9619ff-8b86-4d01-b42d-00cf4fc964ff";
@@ -139,6 +139,30 @@ fn requires_sudo_and_only_root_imports_root_tokens() {
         }
         assert_eq!(status(worker, &text("r")).await, 403);
         assert_eq!(send(worker, None, json!([root])).await, "new");
+    });
+}
+
+#[test]
+fn overwriting_erases_a_value_that_was_written_here_only_with_force() {
+    on_a_node(async |worker, _| {
+        send(worker, None, json!([mount("m", "old/", "kv2")])).await;
+        send(worker, Some("m"), json!([secret("a", 1, &[1])])).await;
+        done(worker, "POST", "old/data/a", &json!({ "data": { "n": "here" } })).await;
+
+        let mut item = secret("a", 2, &[1, 2]);
+        item["overwrite"] = json!(true);
+        for (dry_run, force, outcome, harm, value) in [
+            (true, "false", "updated", json!("erases"), json!("here")),
+            (false, "false", "taken", Value::Null, json!("here")),
+            (false, "erases", "updated", json!("erases"), json!(2)),
+        ] {
+            let fields = [("x-vault-token", "root"), ("keyward-guard", "true"), ("keyward-force", force)];
+            let batch = json!({ "mount": "m", "dry_run": dry_run, "items": [item] }).to_string();
+            let request = request_with(worker, &fields, "POST", &format!("{SOURCE}/items"), &batch);
+            let result = execute_request(worker, request).await.1["data"]["items"][0].take();
+            assert_eq!((&result["outcome"], &result["findings"][0]["kind"]), (&json!(outcome), &harm), "{result}");
+            assert_eq!(done(worker, "GET", "old/data/a", &Value::Null).await["data"]["data"]["n"], value);
+        }
     });
 }
 
