@@ -307,10 +307,13 @@ it('creates an application, lists it until it is deleted or moved, and undeletes
 });
 
 it('deletes an application and restores it', async () => {
+  assert.equal(await root.status('POST', 'secret/data/pr-7/gone/app', { data: { KEY: 'pr' } }), 200);
   await open('gone/app');
   await ann.press('Delete application');
+  assert.match(await page.locator('#question').textContent(), /secret\/prod\/gone\/app, secret\/pr-7\/gone\/app\?/);
   await dialogButton('Delete').click();
   await ann.button('Restore dev').waitFor();
+  assert.equal(await root.status('GET', 'secret/data/pr-7/gone/app'), 404);
   assert.deepEqual(await inEach((name) => root.status('GET', `secret/data/${name}/gone/app`)), [404, 404, 404]);
   await ann.open('secrets-deleted?path=secret/dev/gone/');
   assert(await ann.field('secret/dev/gone/app').isChecked());

@@ -2,14 +2,13 @@
 //!
 //! `mapping` selects the secrets, `source` reads them and holds their leases, `values` names them, `holder` keeps `files`
 //! in memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the `program`.
-//! `project` parses a project's files, and `composition` adds their values and expands references.
+//! `project` parses a project's files, whose variables `keyward_dotenv::project` composes.
 //! `proxy` lets the program use secrets that it does not get. `sockets` and `notify` connect it with systemd.
 //! `login` gets and replaces the token of a machine, and `offline` keeps a copy of the secrets for an outage.
 //! `fetch` sends the reads, and `companion` reports the versions of a program that needs no supervisor.
 
 mod changes;
 mod companion;
-mod composition;
 mod fetch;
 mod files;
 mod holder;
@@ -34,19 +33,19 @@ use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+pub use keyward_dotenv::project::{Composition, is_variable};
 use keyward_model::Secret;
 use keyward_sdk::{Client, Error, NativeRead, Reference};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 
 pub use self::companion::Companion;
-pub use self::composition::{Composition, OVERRIDES_VARIABLE};
 pub use self::holder::hold_files;
 pub use self::login::{IssuedToken, Login};
-pub use self::mapping::{Mapping, is_variable, without_overridden};
+pub use self::mapping::{Mapping, without_overridden};
 pub use self::offline::OfflineCopy;
 pub use self::offline::outage::is_outage;
-pub use self::project::{ENVIRONMENT_MARK, Project};
+pub use self::project::{ENVIRONMENT_MARK, OVERRIDES_VARIABLE, Project};
 use self::proxy::Proxy;
 pub use self::proxy::{BaseUrl, Format, Use, Uses, find_user};
 pub use self::resolve::{Variable, resolve};
@@ -244,7 +243,7 @@ impl Options {
             }
         }
 
-        program.args(&self.arguments).envs(values.variables.iter().map(|(name, value)| (name, value.as_str())));
+        program.args(&self.arguments).envs(values.passed.plain.iter().map(|(name, value)| (name, value.as_str())));
         program
     }
 }

@@ -72,6 +72,9 @@ pub(crate) struct Global {
     /// Whether a command for variables only says what it would change.
     #[arg(skip)]
     pub(crate) is_preview: bool,
+    /// The environment that a command for variables has been given.
+    #[arg(skip)]
+    pub(crate) project_environment: Option<String>,
     /// The objects that the command names.
     #[arg(skip)]
     pub(crate) names: Names,

@@ -1,4 +1,7 @@
-//! Finds and reads a project's `keyward.env`, and the personal overrides beside it.
+//! Finds and reads a project's `keyward.env`, the file of its environment, and the personal overrides.
+
+mod environment;
+pub(crate) mod lines;
 
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -50,15 +53,45 @@ impl Files {
         // The variable may be set for another project, so it leaves one without environments alone.
         let has_environments =
             project.environment.is_some() || self.0.iter().any(|(_, text)| Project::needs_environment(text));
+        let environments = self.environments();
         if environment.is_none()
-            && has_environments
             && let Some(found) = session.env.exactly(ENVIRONMENT_VARIABLE)
+            && (has_environments || environments.contains(&found.value))
             && (project.allows(&found.value) || foreign_environment(session).is_none())
         {
             project.choose(Some(&found.value)).map_err(CliError::Usage)?;
         }
 
+        if let Some(own) = self.of_environment(&project)? {
+            let chosen = project.environment.clone();
+            own.each(|text| project.read_own_settings(text))?;
+
+            // The personal file has the last word on everything but the environment, which is already chosen.
+            for (name, text) in self.0.iter().filter(|(name, _)| name.ends_with(LOCAL_FILE)) {
+                project.read_settings(text).map_err(|why| malformed(name, &why))?;
+            }
+            project.choose(chosen.as_deref()).map_err(CliError::Usage)?;
+            project.uses_environment = true;
+        } else if !environments.is_empty() && project.environment == self.own_environment() {
+            project.uses_environment = true;
+        }
         Ok(project)
+    }
+
+    /// Adds the mappings and values to a project that [`Files::settings`] has returned.
+    ///
+    /// # Errors
+    /// A line is malformed, or the file of the environment cannot be read.
+    pub(crate) fn read_variables(&self, project: &mut Project) -> Result<(), CliError> {
+        let mut own = self.of_environment(project)?;
+        for (name, text) in &self.0 {
+            project.read_variables(text).map_err(|why| malformed(name, &why))?;
+            if let Some(own) = own.take_if(|_| is_project_file(name)) {
+                own.each(|text| project.read_variables(text))?;
+                self.note_own_lines(&own, text, project)?;
+            }
+        }
+        Ok(())
     }
 
     /// The environment that the files choose, to which the personal overrides belong.
@@ -69,9 +102,10 @@ impl Files {
         project.environment
     }
 
-    /// Whether a line maps this variable by name.
+    /// Whether a line of any environment maps this variable by name.
     pub(crate) fn maps(&self, name: &str) -> bool {
-        let mut lines = self.0.iter().flat_map(|(_, text)| text.lines());
+        let others: Vec<_> = self.environments().iter().filter_map(|name| self.named(name).ok().flatten()).collect();
+        let mut lines = others.iter().chain([self]).flat_map(|files| &files.0).flat_map(|(_, text)| text.lines());
         lines.any(|line| Mapping::parse(line).is_ok_and(|mapping| mapping.sets(name)))
     }
 
@@ -86,10 +120,18 @@ impl Files {
     /// `parse` fails; the message names the file.
     pub(crate) fn each(&self, mut parse: impl FnMut(&str) -> Result<(), String>) -> Result<(), CliError> {
         for (name, text) in &self.0 {
-            parse(text).map_err(|why| CliError::Usage(format!("`{name}`, {why}")))?;
+            parse(text).map_err(|why| malformed(name, &why))?;
         }
         Ok(())
     }
+}
+
+fn malformed(name: &str, why: &str) -> CliError {
+    CliError::Usage(format!("`{name}`, {why}"))
+}
+
+fn is_project_file(name: &str) -> bool {
+    Path::new(name).ends_with(PROJECT_FILE)
 }
 
 /// The project's server, unless the user has named one. Files that cannot be read name no server.

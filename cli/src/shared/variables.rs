@@ -3,6 +3,7 @@
 pub(crate) mod arguments;
 pub(crate) mod pairs;
 pub(crate) mod places;
+pub(crate) mod siblings;
 
 use clap::Args;
 use keyward_agent::run::{ENVIRONMENT_MARK, Project};
@@ -111,6 +112,7 @@ impl Target {
         // The name of a variable must not be looked up as that of a secret after a failure.
         session.global.names = Names::default();
 
+        session.global.project_environment.clone_from(&self.environment);
         let environment = self.environment.as_deref();
         if let Some(name) = &self.secret {
             let settings = project::nearest().map(|files| files.settings(session, environment));

@@ -85,7 +85,7 @@ fn a_refused_change_says_what_would_help() {
     assert!(denial.contains("`patch` on `secret/data/dev/shop`"), "{denial}");
 
     home.out("kv delete secret/dev/shop");
-    let refusal = home.run("set A=1").expect(2).err;
+    let refusal = home.run("get").expect(2).err;
     assert!(refusal.contains("`keyward environments restore secret/dev/shop`"), "{refusal}");
 }
 

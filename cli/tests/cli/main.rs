@@ -8,6 +8,7 @@ mod authz;
 mod commands;
 mod credentials;
 mod daily;
+mod deployments;
 mod egress;
 mod environments;
 mod evidence;

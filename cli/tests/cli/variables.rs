@@ -15,6 +15,14 @@ use crate::responder::Run;
 
 pub(crate) const KEYWARD: &str = env!("CARGO_BIN_EXE_keyward");
 
+/// The shop with `@expand=true`, and a `URL` that refers to `A`.
+pub(crate) fn shop_with_reference() -> Home {
+    let home = shop();
+    home.write("keyward.env", &format!("@expand=true\n{}", suite::read(home.path("keyward.env"))));
+    home.out("set URL=db://${A}");
+    home
+}
+
 pub(crate) fn shop() -> Home {
     let home = Home::new();
     home.out("kv put secret/dev/shop A=a B=b");
@@ -266,8 +274,7 @@ fn an_edit_names_a_variable_that_both_have_changed() {
 
 #[test]
 fn an_edit_keeps_a_variable_that_another_refers_to() {
-    let home = shop();
-    home.out("set URL=db://${A}");
+    let home = shop_with_reference();
     assert!(edit(&home, "sed -i /^A=/d $1").expect(1).err.contains("refers to `${A}`"));
     edit(&home, "sed -i /^B=/d $1").expect(0);
     assert_eq!(data(&home, "dev/shop"), json!({ "A": "a", "URL": "db://${A}" }));

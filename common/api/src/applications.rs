@@ -1,5 +1,11 @@
 //! Applications: secrets whose paths differ only in the environment.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Stands for the name of the environment.
+pub const ENVIRONMENT_MARK: &str = "{env}";
+
 /// The usual names of environments, in the order in which a change passes them.
 const STAGES: [&str; 13] = [
     "local",
@@ -17,6 +23,118 @@ const STAGES: [&str; 13] = [
     "live",
 ];
 
+/// The paths of one application: the text around the name of the environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pattern<'a> {
+    /// The text before the name.
+    pub before: &'a str,
+    /// The text after it.
+    pub after: &'a str,
+}
+
+/// Secrets, sorted into applications.
+#[derive(Debug, Default)]
+pub struct Applications<'a> {
+    /// The environments of each application, in the order of their stages.
+    pub environments: BTreeMap<Pattern<'a>, Vec<&'a str>>,
+    /// The secrets that are in no environment.
+    pub others: Vec<&'a str>,
+}
+
+impl<'a> Pattern<'a> {
+    /// Reads a text such as `secret/{env}/shop`.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        text.split_once(ENVIRONMENT_MARK).map(|(before, after)| Self { before, after })
+    }
+
+    /// The pattern of a path that has the usual name of an environment, and that environment. It is a whole part of the
+    /// path, or else the end of one, as in `shop-prod`.
+    pub fn of_usual(path: &'a str) -> Option<(Self, &'a str)> {
+        let candidates = Self::all_of(path).filter_map(|(pattern, name)| {
+            let word = name.split(['-', '_', '.']).next()?;
+            stage(word).map(|_| ((word != name, !pattern.begins_part()), (pattern, name)))
+        });
+
+        // Of several candidates, a bare name such as `prod` wins, then one that begins its part.
+        candidates.min_by_key(|(doubts, _)| *doubts).map(|(_, found)| found)
+    }
+
+    /// Each position that an environment could have in a path, from the left, with the text that stands there.
+    pub fn all_of(path: &'a str) -> impl Iterator<Item = (Self, &'a str)> {
+        let starts = path.match_indices(['/', '-', '_', '.']).map(|(at, _)| at + 1);
+        std::iter::once(0).chain(starts).filter_map(move |start| {
+            let (before, rest) = path.split_at(start);
+            let (name, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            (!name.is_empty()).then_some((Self { before, after }, name))
+        })
+    }
+
+    /// The text that stands in the place of the environment, if the path has this pattern.
+    pub fn name_in(self, path: &str) -> Option<&str> {
+        let name = path.strip_prefix(self.before)?.strip_suffix(self.after)?;
+        (!name.is_empty() && !name.contains('/')).then_some(name)
+    }
+
+    /// The path of one environment.
+    pub fn path(self, environment: &str) -> String {
+        [self.before, environment, self.after].concat()
+    }
+
+    fn begins_part(self) -> bool {
+        self.before.is_empty() || self.before.ends_with('/')
+    }
+
+    /// Whether the environment is a whole folder, as in `secret/{env}/shop`.
+    pub fn is_folder(self) -> bool {
+        self.begins_part() && !self.after.is_empty()
+    }
+}
+
+impl fmt::Display for Pattern<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.path(ENVIRONMENT_MARK))
+    }
+}
+
+impl<'a> Applications<'a> {
+    /// Says which environments each application has. Secrets that differ at one position are its environments if a
+    /// project's `{env}` stands there, as in `declared`, or if one of them has a usual name there.
+    pub fn of(paths: impl IntoIterator<Item = &'a str>, declared: Option<Pattern<'a>>) -> Self {
+        let paths: BTreeMap<_, _> = paths.into_iter().map(|path| (path, Pattern::of_usual(path))).collect();
+        let known: BTreeSet<_> = paths.values().flatten().map(|(pattern, _)| *pattern).collect();
+
+        let mut all = Self::default();
+        for (path, usual) in paths {
+            let siblings = || Pattern::all_of(path).filter(|(pattern, _)| known.contains(pattern));
+            // `ann-dev/shop` is an environment beside `dev/shop`, but `shop-admin-dev` is none beside `shop-dev`.
+            let found = declared
+                .and_then(|pattern| Some((pattern, pattern.name_in(path)?)))
+                .or(usual.filter(|(pattern, _)| pattern.is_folder()))
+                .or_else(|| siblings().find(|(pattern, _)| pattern.is_folder()))
+                .or(usual)
+                .or_else(|| siblings().last());
+            match found {
+                Some((pattern, name)) => all.environments.entry(pattern).or_default().push(name),
+                None => all.others.push(path),
+            }
+        }
+
+        all.environments.values_mut().for_each(|names| order(names));
+        all
+    }
+
+    /// The application that has this secret, with all its environments.
+    pub fn with_secret(self, path: &str) -> Option<(Pattern<'a>, Vec<&'a str>)> {
+        let mut all = self.environments.into_iter();
+        all.find(|(pattern, names)| pattern.name_in(path).is_some_and(|own| names.contains(&own)))
+    }
+}
+
+/// Puts the names of environments in the order of their stages, and the unusual ones last.
+pub fn order(names: &mut [&str]) {
+    names.sort_by_cached_key(|name| (stage(name).unwrap_or(usize::MAX), *name));
+}
+
 /// The position of a name such as `prod/` or `kv-prod` among the stages.
 pub fn stage(name: &str) -> Option<usize> {
     name.split(['-', '_', '.', '/']).find_map(|word| STAGES.iter().position(|stage| stage.eq_ignore_ascii_case(word)))
@@ -24,35 +142,35 @@ pub fn stage(name: &str) -> Option<usize> {
 
 /// Whether the path `to` is in a later stage than the path `from`, as staging is after dev. No stage follows production.
 pub fn is_later_stage(from: &str, to: &str) -> bool {
-    let [from, to] = [from, to].map(|path| split(path).and_then(|(_, environment, _)| stage(environment)));
+    let [from, to] = [from, to].map(|path| Pattern::of_usual(path).and_then(|(_, environment)| stage(environment)));
     from.is_some() && from < to && from < stage("prod")
 }
 
-/// The text before the environment of a path, the environment, and the text after it. An environment is a whole part of
-/// the path, or else the end of one, as in `shop-prod`.
-pub fn split(path: &str) -> Option<(&str, &str, &str)> {
-    let candidates = cuts(path).filter_map(|(before, name, after)| {
-        let word = name.split(['-', '_', '.']).next()?;
-        let is_inside = !before.is_empty() && !before.ends_with('/');
-        stage(word).map(|_| ((word != name, is_inside), (before, name, after)))
-    });
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    // Of several candidates, a bare name such as `prod` wins, then one that begins its part.
-    candidates.min_by_key(|(doubts, _)| *doubts).map(|(_, parts)| parts)
-}
+    fn grouped(paths: &str, declared: &str) -> Vec<String> {
+        let all = Applications::of(paths.split(' '), Pattern::parse(declared));
+        let lines = all.environments.iter().map(|(pattern, names)| format!("{pattern}: {}", names.join(" ")));
+        lines.chain(all.others.iter().map(ToString::to_string)).collect()
+    }
 
-/// The ways to split a path that has no usual environment. Before the name of a known application, any folder is an
-/// environment, as in `secret/preview/shop`.
-pub fn folders(path: &str) -> impl Iterator<Item = (&str, &str, &str)> {
-    cuts(path).filter(|(_, name, after)| !name.is_empty() && !after.is_empty())
-}
+    #[test]
+    fn siblings_of_a_usual_name_are_environments() {
+        for (paths, expected) in [
+            ("s/preview/a s/prod/a s/dev/a s/preview/b", &["s/{env}/a: dev prod preview", "s/preview/b"][..]),
+            ("s/a/preview s/a/prod s/b/preview", &["s/a/{env}: prod preview", "s/b/preview"]),
+            ("s/a-preview s/a-prod s/a-admin-dev", &["s/a-{env}: prod preview", "s/a-admin-{env}: dev"]),
+            ("s/ann-dev/a s/prod/a", &["s/{env}/a: ann-dev prod"]),
+            ("s/blue/a s/green/a", &["s/blue/a", "s/green/a"]),
+        ] {
+            assert_eq!(grouped(paths, ""), expected, "{paths}");
+        }
+    }
 
-/// For each word of a path: the text before it, the text from there to the next slash, and the rest.
-fn cuts(path: &str) -> impl Iterator<Item = (&str, &str, &str)> {
-    let starts = path.match_indices(['/', '-', '_', '.']).map(|(at, _)| at + 1);
-    std::iter::once(0).chain(starts).map(move |start| {
-        let (before, rest) = path.split_at(start);
-        let (name, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        (before, name, after)
-    })
+    #[test]
+    fn a_project_says_where_its_environment_stands() {
+        assert_eq!(grouped("s/blue/test s/green/test", "s/{env}/test"), ["s/{env}/test: blue green"]);
+    }
 }

@@ -11,6 +11,7 @@ use serde_with::skip_serializing_none;
 
 use crate::outcome::Accepted;
 use crate::parse::parse_variant;
+use crate::projects::ProjectLines;
 use crate::rotations::BulkRotate;
 use crate::variables::{BulkDiff, BulkEdit, BulkErase, BulkHistory, BulkNames};
 use crate::{Null, Nullable, ParseError, SecretJson, parse_text};
@@ -36,6 +37,11 @@ pub struct BulkRequest<Operation = BulkOperation> {
     /// Changes nothing. Each result has the outcome of its operation, with all findings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// A change after which one of these projects has a new reason not to start is `breaks`. With them, a batch has at
+    /// most 16 operations.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schema(max_items = 4))]
+    pub projects: Vec<ProjectLines>,
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
 }
@@ -50,6 +56,7 @@ impl BulkRequest {
             atomic: false,
             force: Accepted::NONE,
             dry_run: false,
+            projects: Vec::new(),
             purpose: None,
         }
     }

@@ -54,6 +54,7 @@ pub mod outcome;
 pub mod policies;
 pub mod policy_steps;
 pub mod policy_versions;
+pub mod projects;
 pub mod questions;
 pub mod readers;
 pub mod reads;

@@ -11,6 +11,9 @@ pub struct SecretReaders {
     /// The cached copies that clients have reported, the latest report first.
     #[serde(default)]
     pub holders: Vec<Holder>,
+    /// The subjects that are programs other than the caller, still exist, and have a copy or have read within 30 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub programs: Option<Vec<String>>,
     /// Whether reads or reports may be missing.
     pub incomplete: bool,
     /// The reasons, as sentences.

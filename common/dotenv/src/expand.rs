@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use zeroize::Zeroizing;
+use crate::project::{FAULTS_MAX, Text};
 
 /// The longest chain of references.
 const REFERENCE_DEPTH_MAX: usize = 32;
@@ -11,8 +11,6 @@ const REFERENCE_DEPTH_MAX: usize = 32;
 const EXPANSION_BYTES_MAX: usize = 1 << 20;
 
 const OPERATORS: [&str; 5] = [":-", ":?", "?", ":+", "+"];
-
-type Text = Zeroizing<String>;
 
 /// The reason why a variable cannot be expanded. It holds names and no value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +46,7 @@ pub fn needed_references(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Whether `text` has a reference such as `${NAME:?error}`.
-pub fn has_required_reference(text: &str) -> bool {
+pub(crate) fn has_required_reference(text: &str) -> bool {
     all_references(text).any(|found| matches!(found.operator, ":?" | "?"))
 }
 
@@ -56,18 +54,23 @@ pub fn has_required_reference(text: &str) -> bool {
 /// for names that are not among `variables`, and for a variable's own name. Inserted text is not expanded again.
 ///
 /// # Errors
-/// Names the first variable that cannot be expanded.
-pub fn expand(
+/// Names the variables that cannot be expanded.
+pub(crate) fn expand(
     variables: &BTreeMap<String, Text>,
     is_template: &dyn Fn(&str) -> bool,
     inherited: &dyn Fn(&str) -> Option<Text>,
-) -> Result<BTreeMap<String, Text>, ExpandError> {
+) -> Result<BTreeMap<String, Text>, Vec<ExpandError>> {
     let mut expansion =
         Expansion { variables, is_template, inherited, done: BTreeMap::new(), chain: Vec::new(), bytes: 0 };
+    let mut errors = Vec::new();
     for (name, text) in variables {
-        expansion.value(name, text)?;
+        errors.extend(expansion.value(name, text).err());
+        if errors.len() == FAULTS_MAX || expansion.bytes > EXPANSION_BYTES_MAX {
+            break;
+        }
+        expansion.chain.clear();
     }
-    Ok(expansion.done)
+    if errors.is_empty() { Ok(expansion.done) } else { Err(errors) }
 }
 
 struct Expansion<'a> {
@@ -175,7 +178,7 @@ mod tests {
         let parsed = crate::parse(file).unwrap().variables;
         let mut variables: BTreeMap<_, _> = parsed.into_iter().map(|found| (found.name, found.value)).collect();
         let inherited = |name: &str| (name == "HOME").then(|| Text::new("/home".to_owned()));
-        let changed = expand(&variables, &|name| name != "RAW", &inherited)?;
+        let changed = expand(&variables, &|name| name != "RAW", &inherited).map_err(|mut all| all.remove(0))?;
         variables.extend(changed);
         Ok(variables["A"].as_str().to_owned())
     }

@@ -2,9 +2,10 @@
 //!
 //! The format has no specification. The reader follows Node's dotenv, Python's dotenv and Docker Compose, and returns a
 //! [`Note`] where they disagree. It expands and executes nothing. Notes and errors name a line and never quote it.
-//! Expansion is a separate step, [`expand()`].
+//! [`project`] makes a program's variables of secrets, and expands their references.
 
 mod expand;
+pub mod project;
 mod read;
 mod syntax;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-pub use expand::{ExpandError, expand, has_required_reference, needed_references, references};
+pub use expand::{ExpandError, needed_references, references};
 pub use read::parse;
 pub use syntax::Syntax;
 pub use write::{WriteError, assignment};

@@ -30,6 +30,7 @@ document.addEventListener("readystatechange", () => {
   const cellOf = (name, column) => rowOf(name).cells[columns.indexOf(column) + 1];
   const sourceIn = ({ path, hasHistory }, version) => ({ uri: path, ...(hasHistory && version && { version }) });
   const isKnown = (column) => ["listed", "absent"].includes(column.state);
+  const isProduction = ({ name }) => /prod|live/i.test(name);
   const isUncreated = (column) => column.state === "absent" && !column.version;
   const isOpened = (column) => isSingle || column.path === query.get("path");
   /** Whether the person may change it, and can take that back. */
@@ -74,9 +75,10 @@ document.addEventListener("readystatechange", () => {
     const chosen = columns.filter(isReversible);
     const others = columns.filter((column) => !isReversible(column) && column.state !== "absent");
     const rest = others.length > 0 ? ` Nothing is deleted in ${names(others)}.` : "";
-    if (!(await keyward.ask(`Delete the application in ${names(chosen)}? Its programs get no variables until you restore it.${rest}`, "Delete"))) return;
+    const paths = chosen.map(({ path }) => path).join(", ");
+    if (!(await keyward.ask(`Delete ${paths}? The application's programs get no variables until you restore it.${rest}`, "Delete"))) return;
     await whileBusy(async () => {
-      for (const column of chosen.toReversed()) {
+      for (const column of chosen.toReversed().toSorted((a, b) => isProduction(b) - isProduction(a))) {
         if (!(await changeEnvironment(column, "secret-delete"))) return;
       }
     });
@@ -504,7 +506,7 @@ document.addEventListener("readystatechange", () => {
   const asked = isSingle ? [] : remember((earlier) => [...earlier, ...query.getAll("env").map((name) => name.trim())]);
   columns.push(...asked.filter((name) => !columns.some((column) => column.name === name)).map(newColumn));
   // Listings hide an environment without access. Production is assumed, so its lock does not show whether it exists.
-  const lacksProduction = !isSingle && !columns.some(({ name }) => /prod|live/i.test(name)) && columns.some(({ name }) => /^(dev|development|staging)$/.test(name));
+  const lacksProduction = !isSingle && !columns.some(isProduction) && columns.some(({ name }) => /^(dev|development|staging)$/.test(name));
   if (lacksProduction) columns.push({ ...newColumn(columns.some(({ name }) => name === "development") ? "production" : "prod"), isAssumed: true });
   filter.value = query.get("q") ?? "";
   Promise.all(columns.map(load)).then(() => {

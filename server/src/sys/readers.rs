@@ -1,6 +1,7 @@
 //! Reports about one secret: `sys/readers/<mount>/<path>`, who has read which version, and `sys/erasure/<mount>/<path>`.
 //! Policies and rules see each as a read of the secret's metadata.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_api::readers::{SecretReaders, VersionReader};
@@ -25,7 +26,7 @@ use keyward_model::{Id, Timestamp};
 use keyward_policy::{Operation, Parameters};
 use keyward_secrets::store::{SecretStore, canonical};
 use keyward_usage::holders::Holders;
-use keyward_usage::{Readers, show_holder};
+use keyward_usage::{DEPENDENCE_DAYS, Readers, is_other_program, show_holder};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde_json::Value;
@@ -93,7 +94,23 @@ fn parse(
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (readers, held) = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
-    respond(&LIST_READERS, &render(readers, held, context.worker.app.barrier.now()))
+    let mut report = render(readers, held, context.worker.app.barrier.now());
+    report.programs = Some(programs(context, &report)?);
+    respond(&LIST_READERS, &report)
+}
+
+fn programs(context: &Context<'_>, report: &SecretReaders) -> Result<Vec<String>, Refusal> {
+    let is_recent = |reader: &&VersionReader| reader.seconds_ago <= DEPENDENCE_DAYS.unsigned_abs() * 86_400;
+    let readers = report.readers.iter().filter(is_recent).map(|reader| &reader.subject);
+    let subjects: BTreeSet<_> = readers.chain(report.holders.iter().map(|holder| &holder.subject)).collect();
+
+    let mut programs = Vec::new();
+    for subject in subjects {
+        if is_other_program(context.worker, context.session()?, subject)? {
+            programs.push(subject.clone());
+        }
+    }
+    Ok(programs)
 }
 
 /// The report names members and backups, so the caller also needs the right to its own path.
@@ -118,6 +135,7 @@ fn render(found: Readers, held: Holders, now: Timestamp) -> SecretReaders {
     SecretReaders {
         readers: readers.collect(),
         holders: held.holders.into_iter().map(|holder| show_holder(holder, now)).collect(),
+        programs: None,
         incomplete: !gaps.is_empty(),
         gaps,
         missing_nodes: found.missing.into_iter().map(|node| node.name).collect(),

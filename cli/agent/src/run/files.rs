@@ -9,11 +9,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use keyward_dotenv::project::ByName;
 use keyward_platform::SecretFile;
 use rustix::process::geteuid;
 use tempfile::NamedTempFile;
-
-use super::values::ByName;
 
 /// systemd's variable for the folders that it removes when a service ends, separated by colons.
 pub(super) const RUNTIME_DIRECTORY: &str = "RUNTIME_DIRECTORY";

@@ -8,11 +8,11 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use keyward_dotenv::project::ByName;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use zeroize::Zeroizing;
 
 use super::files::{self, Files, Paths, RUNTIME_DIRECTORY};
-use super::values::ByName;
 
 /// The holder, once there is a file.
 #[derive(Default)]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use keyward_dotenv::project::{Selection, is_variable};
 use keyward_sdk::Reference;
 
 const EXPECTED: &str =
@@ -40,6 +41,11 @@ impl Mapping {
     /// Whether the variable holds the path of a file instead of the value.
     pub fn is_file(&self) -> bool {
         self.in_file
+    }
+
+    /// The name of the variable; for `*`, the prefix of the names.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// The secret, as `mount/path`.
@@ -85,10 +91,20 @@ impl Mapping {
 
     /// The variable that `*` makes of this key.
     pub fn variable(&self, key: &str) -> String {
-        let is_exact = self.has_exact_names;
-        let is_kept = |c: char| c.is_ascii_alphanumeric() || is_exact && (c.is_alphanumeric() || ".-".contains(c));
-        let cased = if self.keeps_case || is_exact { key.to_owned() } else { key.to_ascii_uppercase() };
-        format!("{}{}", self.name, cased.replace(|c: char| !is_kept(c), "_"))
+        self.selection().variable(key)
+    }
+
+    /// What it takes from its secret.
+    pub fn selection(&self) -> Selection<'_> {
+        Selection {
+            secret: &self.secret,
+            name: &self.name,
+            key: self.key(),
+            in_file: self.in_file,
+            keeps_case: self.keeps_case,
+            has_exact_names: self.has_exact_names,
+            overridden: &self.overridden,
+        }
     }
 
     /// Reads one mapping.
@@ -146,11 +162,6 @@ pub fn without_overridden(mut mappings: Vec<Mapping>) -> Vec<Mapping> {
     });
     mappings.reverse();
     mappings
-}
-
-/// Whether `name` can be the name of a variable.
-pub fn is_variable(name: &str) -> bool {
-    name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 /// The value without its quotes and without a comment after it.

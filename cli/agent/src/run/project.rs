@@ -3,15 +3,16 @@
 //! The settings of all files are read first, because a later file may choose the environment of an earlier one.
 //! Errors never quote a line: a `.env` file that is given by mistake holds values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+pub use keyward_api::applications::ENVIRONMENT_MARK;
+use keyward_dotenv::project::{Composition, is_client_setting, is_variable};
 use keyward_model::secret_uri::Pointer;
 
-use super::composition::{Composition, is_client_setting};
-use super::mapping::{Mapping, is_variable};
+use super::mapping::Mapping;
 
-/// Stands for the name of the environment.
-pub const ENVIRONMENT_MARK: &str = "{env}";
+/// Passes the lines of `-override` to a nested `run`.
+pub const OVERRIDES_VARIABLE: &str = "KEYWARD_OVERRIDES";
 /// The lines of one file, without comments and empty lines.
 const PROJECT_LINES_MAX: usize = 5_000;
 const SETTINGS: &str = "expected `@environment=NAME`, `@environments=NAME …`, `@server=URL`, `@server.NAME=URL`, \
@@ -32,6 +33,10 @@ pub struct Project {
     pub mounts: BTreeMap<(String, String), String>,
     /// Empty if any name is allowed.
     pub environments: Vec<String>,
+    /// The variables that the environment's own file sets by name.
+    pub own_names: BTreeSet<String>,
+    /// The secrets without `{env}` that only this file maps.
+    pub own_secrets: BTreeSet<String>,
     server: Option<String>,
     server_by_environment: BTreeMap<String, String>,
 }
@@ -47,6 +52,23 @@ impl Project {
                 self.set(setting).ok_or_else(|| format!("line {number}: {SETTINGS}"))?;
             }
         }
+        Ok(())
+    }
+
+    /// Reads the settings of the file of the chosen environment, which apply only to that.
+    ///
+    /// # Errors
+    /// One is malformed, or chooses another environment.
+    pub fn read_own_settings(&mut self, text: &str) -> Result<(), String> {
+        let chosen = self.environment.clone();
+        let common_server = self.server.take();
+        self.read_settings(text)?;
+        if self.environment != chosen {
+            return Err("`@environment` names another environment than that of the file".into());
+        }
+
+        let own_server = std::mem::replace(&mut self.server, common_server);
+        self.server_by_environment.extend(chosen.zip(own_server));
         Ok(())
     }
 
@@ -93,7 +115,7 @@ impl Project {
     /// Whether another environment gets the same values from this mapping.
     pub fn shares(&self, mapping: &Mapping) -> bool {
         let Some(own) = &self.environment else { return false };
-        if mapping.follows_environment || !self.uses_environment {
+        if mapping.follows_environment || !self.uses_environment || self.own_secrets.contains(&mapping.secret) {
             return false;
         }
 
@@ -171,6 +193,12 @@ impl Project {
     pub fn remove(&mut self, name: &str) {
         self.mappings.retain(|mapping| !mapping.sets(name));
         self.composition.values.remove(name);
+    }
+
+    /// The variables that a line sets by name.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let mapped = self.mappings.iter().filter(|mapping| mapping.key.is_some()).map(Mapping::name);
+        mapped.chain(self.composition.values.keys().map(String::as_str))
     }
 
     /// Whether no variable is set.

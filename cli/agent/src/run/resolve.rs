@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use keyward_dotenv::project::is_client_setting;
 use keyward_sdk::{Client, Error};
 use zeroize::Zeroizing;
 
 use super::Reporter;
-use super::composition::is_client_setting;
 use super::project::Project;
 use super::source::Source;
 
@@ -44,7 +44,7 @@ pub fn resolve(
     let values = source.read_with(Some(&*reporter)).inspect_err(|_| drop(source.revoke()))?;
 
     // The variables stay in the user's shell, where the author of a secret could redirect the user's token with them.
-    if let Some(name) = values.variables.keys().find(|name| is_client_setting(name) && !named.contains(*name)) {
+    if let Some(name) = values.passed.plain.keys().find(|name| is_client_setting(name) && !named.contains(*name)) {
         source.revoke();
         return Err(Error::Invalid(format!("`*` would set {name}, which later commands obey: map this key by name")));
     }
@@ -53,7 +53,7 @@ pub fn resolve(
     if source.has_leases() {
         reporter.report("warning: these credentials end with their lease, which only `keyward run` renews");
     }
-    let variables = values.variables.into_iter();
+    let variables = values.passed.plain.into_iter();
     Ok(variables
         .map(|(name, value)| Variable {
             key: values.keys.get(&name).filter(|_| !composition.sets(&name)).cloned(),

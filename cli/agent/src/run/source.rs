@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use keyward_api::SecretData;
 use keyward_api::offline::OFFLINE_HEADER;
+use keyward_dotenv::project::Composition;
 use keyward_model::text::ago;
 use keyward_model::{Entropy, OsEntropy, Secret, Timestamp};
 use keyward_sdk::time::now;
 use keyward_sdk::{Client, Error, Patience, Reference};
 
 use super::Reporter;
-use super::composition::Composition;
 use super::fetch::{self, Keys};
 use super::mapping::Mapping;
 use super::offline::{self, OfflineCopy, Progress, Renewal, Wanted, outage, wall_time};
@@ -220,7 +220,7 @@ impl Source {
                 values.add(mapping, data)?;
             }
         }
-        self.composition.apply(&mut values)?;
+        values.compose(&self.composition)?;
         values.warnings.extend(copy_warning);
 
         self.versions = held_versions(&self.unleased);
@@ -244,7 +244,7 @@ impl Source {
             let (data, _) = snapshot.secrets.get(&mapping.reference()).ok_or_else(|| error.clone())?;
             values.add(mapping, data)?;
         }
-        self.composition.apply(&mut values)?;
+        values.compose(&self.composition)?;
         values.warnings.push(format!(
             "no node can serve ({}): starting from the offline copy, which was made {} and ends at {}",
             user.describe(&error),

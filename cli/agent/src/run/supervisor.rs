@@ -79,7 +79,7 @@ pub(super) fn run(
         warnings: Vec::new(),
     };
     loop {
-        let created = supervisor.files.set(&supervisor.values.files);
+        let created = supervisor.files.set(&supervisor.values.passed.files);
         supervisor.paths =
             created.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
         let mut program = match supervisor.start(is_plain) {
@@ -161,7 +161,7 @@ impl Supervisor<'_> {
             }
 
             if stopping.is_none() && !terminating && !self.paths.values().all(|path| Path::new(path).exists()) {
-                self.files.set(&self.values.files)?;
+                self.files.set(&self.values.passed.files)?;
             }
 
             let idle = if self.paths.is_empty() { Duration::MAX } else { FILES_POLL };
@@ -198,8 +198,9 @@ impl Supervisor<'_> {
             return Ok(false);
         }
 
-        let same_environment =
-            changed.iter().all(|name| self.values.files.contains_key(*name) && values.files.contains_key(*name));
+        let same_environment = changed
+            .iter()
+            .all(|name| self.values.passed.files.contains_key(*name) && values.passed.files.contains_key(*name));
         let changed = changed.join(", ");
         self.values = values;
 
@@ -208,7 +209,7 @@ impl Supervisor<'_> {
             && same_environment
         {
             self.reporter.report(&format!("{changed} changed: signalling the program"));
-            self.files.set(&self.values.files)?;
+            self.files.set(&self.values.passed.files)?;
             program.signal(signal);
             return Ok(false);
         }

@@ -3,26 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_api::SecretData;
-use keyward_dotenv::is_reserved;
+use keyward_dotenv::project::{Added, ByName, Composition, Fault, Text, Variables};
 use keyward_model::text::printable;
 use keyward_sdk::Error;
-use serde_json::{Map, Value};
-use zeroize::Zeroizing;
+use serde_json::Value;
 
-use super::mapping::{Mapping, is_variable};
+use super::mapping::Mapping;
 use crate::lease::until_rotation;
 
-/// Linux's limit for `NAME=value` and its terminator.
-const VARIABLE_BYTES_MAX: usize = 128 << 10;
-
-/// Values by the name of their variable.
-pub(super) type ByName = BTreeMap<String, Zeroizing<String>>;
-
-/// The variables and files passed to the program.
+/// The result of reading a project's secrets.
 #[derive(Default)]
 pub(super) struct Values {
-    pub(super) variables: ByName,
-    pub(super) files: ByName,
+    /// The variables and files passed to the program.
+    pub(super) passed: Variables,
     /// The key that each variable has in its secret.
     pub(super) keys: BTreeMap<String, String>,
     /// To be shown once, before the program starts.
@@ -37,34 +30,50 @@ impl Values {
     /// Adds the values that a mapping selects from its secret.
     pub(super) fn add(&mut self, mapping: &Mapping, data: &SecretData) -> Result<(), Error> {
         let data = data.expose();
-        let countdown = until_rotation(data).and(data.get("ttl"));
-        for (name, (key, value)) in select(mapping, data)? {
-            if mapping.key.is_none() && is_reserved(&name) {
-                let mark = if mapping.follows_environment { ", with `{env}` as in the line of `*`" } else { "" };
-                let advice = format!("the line `{name}={}#{key}` passes it{mark}", mapping.secret);
-                self.left_out.insert(name, advice);
-                continue;
+        let text = |value: &Value| Text::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        let Added { keys, left_out, faults } =
+            self.passed.add(mapping.selection(), data.keys(), |key| data.get(key).map(text));
+        match faults.first() {
+            Some(fault @ Fault::MissingKey(_)) => {
+                let keys = data.keys().map(|key| printable(key)).collect::<Vec<_>>().join(", ");
+                return Err(Error::NotFound(fault.problem(), Some(format!("its keys: {keys}"))));
             }
+            Some(fault) => return Err(invalid(fault)),
+            None => {}
+        }
 
-            self.keys.insert(name.clone(), key);
-            if countdown.is_some_and(|ttl| std::ptr::eq(ttl, value)) {
+        let mark = if mapping.follows_environment { ", with `{env}` as in the line of `*`" } else { "" };
+        for (name, key) in left_out {
+            let advice = format!("the line `{name}={}#{key}` passes it{mark}", mapping.secret);
+            self.left_out.insert(name, advice);
+        }
+
+        let is_static_role = until_rotation(data).is_some();
+        for (name, key) in keys {
+            if is_static_role && key == "ttl" {
                 self.countdowns.insert(name.clone());
             } else {
                 self.countdowns.remove(&name);
             }
-            self.set(name, value, mapping.in_file)?;
+            self.keys.insert(name, key);
         }
-
         Ok(())
     }
 
+    /// Adds the project's own values, and expands references.
+    pub(super) fn compose(&mut self, composition: &Composition) -> Result<(), Error> {
+        let composed = composition.apply(&mut self.passed, &|name| std::env::var(name).ok().map(Text::new));
+        self.warnings = self.omissions();
+        self.warnings.extend(composed.warnings);
+        composed.faults.first().map_or(Ok(()), |fault| Err(invalid(fault)))
+    }
+
     /// A warning for each name that `*` has left out, unless a line sets it.
-    pub(super) fn omissions(&self) -> Vec<String> {
-        let is_set = |name: &String| self.variables.contains_key(name) || self.files.contains_key(name);
+    fn omissions(&self) -> Vec<String> {
         let warning = |(name, advice): (&String, &String)| {
             printable(&format!("warning: `*` leaves out {name}, which decides what code runs; {advice}"))
         };
-        self.left_out.iter().filter(|(name, _)| !is_set(name)).map(warning).collect()
+        self.left_out.iter().filter(|(name, _)| !self.passed.contains(name)).map(warning).collect()
     }
 
     /// The names whose values differ in `other`.
@@ -72,58 +81,14 @@ impl Values {
         let differing = |(a, b): (&'a ByName, &'a ByName)| {
             a.keys().chain(b.keys()).filter(move |name| a.get(*name) != b.get(*name)).map(String::as_str)
         };
-        let pairs = [(&self.variables, &other.variables), (&self.files, &other.files)];
+        let pairs = [(&self.passed.plain, &other.passed.plain), (&self.passed.files, &other.passed.files)];
         let names = pairs.into_iter().flat_map(differing).filter(|name| !self.countdowns.contains(*name));
         names.collect::<BTreeSet<_>>().into_iter().collect()
     }
-
-    pub(super) fn set(&mut self, name: String, value: &Value, in_file: bool) -> Result<(), Error> {
-        let text = Zeroizing::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-        if in_file {
-            self.variables.remove(&name);
-            self.files.insert(name, text);
-        } else if text.contains('\0') || name.len() + text.len() + 2 > VARIABLE_BYTES_MAX {
-            return Err(Error::Invalid(format!(
-                "the value of {name} has a zero byte or is over 128 KiB, which no variable can hold: map it with `file:`"
-            )));
-        } else {
-            self.files.remove(&name);
-            self.variables.insert(name, text);
-        }
-
-        Ok(())
-    }
 }
 
-/// Returns the keys and values of `data` that the mapping selects, keyed by variable name.
-fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMap<String, (String, &'a Value)>, Error> {
-    let Mapping { name, secret, .. } = mapping;
-    if let Some(key) = &mapping.key {
-        let value = data.get(key).ok_or_else(|| {
-            let keys = data.keys().map(|key| printable(key)).collect::<Vec<_>>().join(", ");
-            Error::NotFound(format!("`{secret}` has no key `{key}` for {name}"), Some(format!("its keys: {keys}")))
-        })?;
-        return Ok(BTreeMap::from([(name.clone(), (key.clone(), value))]));
-    }
-
-    let mut selected = BTreeMap::new();
-    for (key, value) in data {
-        let name = mapping.variable(key);
-        if mapping.overridden.contains(&name) {
-            continue;
-        }
-
-        let why = if name.is_empty() || !(mapping.has_exact_names || is_variable(&name)) {
-            "which is not a valid variable name: put a prefix before the `*`"
-        } else if selected.insert(name.clone(), (key.clone(), value)).is_some() && !is_reserved(&name) {
-            "as another key does: map the keys one by one"
-        } else {
-            continue;
-        };
-        return Err(Error::Invalid(format!("the key `{}` of `{secret}` would set `{name}`, {why}", printable(key))));
-    }
-
-    Ok(selected)
+fn invalid(fault: &Fault) -> Error {
+    Error::Invalid(printable(&fault.to_string()))
 }
 
 #[cfg(test)]
@@ -145,8 +110,8 @@ mod tests {
             for line in lines {
                 values.add(&Mapping::parse(line).unwrap(), &data).unwrap();
             }
-            assert_eq!(values.variables.keys().map(String::as_str).collect::<Vec<_>>(), names, "{lines:?}");
-            assert!(values.variables.get("PATH").is_none_or(|value| value.as_str() == "/x"), "{lines:?}");
+            assert_eq!(values.passed.plain.keys().map(String::as_str).collect::<Vec<_>>(), names, "{lines:?}");
+            assert!(values.passed.plain.get("PATH").is_none_or(|value| value.as_str() == "/x"), "{lines:?}");
             assert_eq!(values.omissions().len(), warnings, "{lines:?}");
         }
     }

@@ -15,6 +15,7 @@ use crate::error::CliError;
 use crate::shared::confirm::Force;
 use crate::shared::kv::variable::Variable;
 use crate::shared::kv::{Name, folder, operation, previous};
+use crate::shared::project::lines;
 use crate::shared::variables::Target;
 use crate::shared::{secret, typos};
 use crate::terminal::{input, vault_words};
@@ -260,8 +261,9 @@ fn rollback_key(
     let name = format!("{}#{key}", location.name());
     let uri = Reference { name: location.name(), key: Some(key.to_owned()), ..Reference::default() }.uri();
     let change = BulkRollback { uri: secret::pointer(client, &uri)?.to_string(), version };
+    let projects = lines::using(session, &[location.name()]);
     let send = |accepted: &Accepted| {
-        let request = BulkRequest::of([change.clone()]);
+        let request = BulkRequest { projects: projects.clone(), ..BulkRequest::of([change.clone()]) };
         operation::post(client, BulkRequest { continue_on_error: true, force: accepted.clone(), ..request })
     };
     let result = force.send_with(own, || operation::findings(client, [change.clone()]), send)?.only()?;

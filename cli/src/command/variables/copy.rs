@@ -48,8 +48,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         sides.second.note_write(session, &pair.second, true);
     }
     let own = sides.second.review(session);
-    if !names.is_empty() {
+    if names.is_empty() {
+        leave_out_unlike(&mut sides)?;
+    } else {
         narrow(session, &mut sides, names)?;
+    }
+    if sides.pairs.is_empty() {
+        return Err(CliError::Usage("the files of these environments give them no secrets that correspond".into()));
     }
 
     let client = &sides.second.client;
@@ -70,6 +75,25 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     update::edit_each(session, client, &edits, own, &force)
 }
 
+/// Leaves out the variables that the destination gets by a line of its own file, such as a URL from a database role.
+fn leave_out_unlike(sides: &mut Sides) -> Result<(), CliError> {
+    let own_names = &sides.second.lines().own_names;
+    sides.unlike.retain(|name| own_names.contains(name));
+    if sides.unlike.is_empty() {
+        return Ok(());
+    }
+
+    let mut pairs = std::mem::take(&mut sides.pairs);
+    for pair in pairs.iter_mut().filter(|pair| pair.keys.is_none()) {
+        let keys = update::list(&sides.first.client, &pair.first)?.into_iter().map(|variable| variable.key);
+        let kept = keys.filter(|key| !sides.is_unlike(pair, key)).collect();
+        pair.keys = Some(kept);
+    }
+    pairs.retain(|pair| pair.keys.as_ref().is_some_and(|keys| !keys.is_empty()));
+    sides.pairs = pairs;
+    Ok(())
+}
+
 /// Leaves only the keys that the source has under these names.
 fn narrow(session: &mut Session, sides: &mut Sides, names: &[String]) -> Result<(), CliError> {
     for pair in &mut sides.pairs {
@@ -80,7 +104,10 @@ fn narrow(session: &mut Session, sides: &mut Sides, names: &[String]) -> Result<
         let found = sides.first.find(session, name)?;
         let variable = found.ok_or_else(|| CliError::Absent(sides.first.absence(name), None))?;
         let Some(pair) = sides.pairs.iter_mut().find(|pair| pair.first == variable.secret) else {
-            return Err(CliError::Usage(format!("both sides take {} from the same secret", variable.name())));
+            return Err(CliError::Usage(format!(
+                "{} has no counterpart: both sides take it from the same secret, or by different lines",
+                variable.name()
+            )));
         };
         pair.keys.get_or_insert_default().insert(variable.key);
     }

@@ -8,6 +8,7 @@ use super::{Writing, environments};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::kv::{operation, update};
+use crate::shared::project::lines;
 use crate::shared::variables::Target;
 use crate::terminal::text::escaped;
 
@@ -49,8 +50,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         Vec::new()
     };
     let erase = BulkErase { uri, key: variable.key.clone(), version: arguments.version, dry_run };
+    let projects = lines::using(session, &[secret.name()]);
     let result = operation::judged(session, variable.findings.clone(), &force, |dry_run, accepted| {
-        operation::send_accepting(&client, BulkErase { dry_run, ..erase.clone() }, accepted)
+        operation::send_accepting(&client, BulkErase { dry_run, ..erase.clone() }, &projects, accepted)
     })?;
     update::require_done(session, &variable.name(), &result)?;
     let findings = operation::findings_in(&result);

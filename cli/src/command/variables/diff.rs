@@ -30,7 +30,7 @@ pub(crate) struct Arguments {
     /// Compare only the names
     #[arg(long)]
     names: bool,
-    /// An environment, a secret as `mount/path`, or a file, of which only the names count
+    /// An environment, a secret as `mount/path`, or a file, whose names the other side must have
     first: String,
     /// The same for the other side [default: the project's environment]
     second: Option<String>,
@@ -49,7 +49,7 @@ struct Report {
 /// Prints one line for each difference.
 ///
 /// # Errors
-/// There is a difference, or a side cannot be listed.
+/// There is a difference, a name of a file is missing, or a side cannot be listed.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let Arguments { target, names, first, second } = arguments;
     let at = |word: Option<&String>| word.map_or_else(|| Ok(target.clone()), |word| target.at(word));
@@ -62,6 +62,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             Report { only_in_first: report.only_in_second, only_in_second: report.only_in_first, ..Report::default() }
         }
         (None, None) => between(session, &target.at(first)?, &at(second.as_ref())?, *names)?,
+    };
+
+    // A variable may be set ahead of the release that needs it.
+    let missing = match (as_file(first), second.as_deref().and_then(as_file)) {
+        (Some(_), _) => Some(&report.only_in_first),
+        (_, Some(_)) => Some(&report.only_in_second),
+        (None, None) => None,
     };
 
     let second = second.clone().unwrap_or_else(|| target.label());
@@ -84,10 +91,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     if !report.compared && !report.different.is_empty() {
         session.output.hint("note: you may not read both sides, so no value was compared; -names compares only names");
     }
-    if groups.iter().any(|(_, names)| !names.is_empty()) {
+    let differs = groups.iter().any(|(_, names)| !names.is_empty());
+    if missing.map_or(differs, |names| !names.is_empty()) {
         return Err(CliError::Quiet(DIFFERENT));
     }
-    session.output.hint(if report.compared { "no differences" } else { "the names are the same" });
+    session.output.hint(match (differs, report.compared) {
+        (true, _) => "no variable of the file is missing",
+        (false, true) => "no differences",
+        (false, false) => "the names are the same",
+    });
     Ok(())
 }
 
@@ -112,18 +124,31 @@ fn with_file(session: &mut Session, file: &str, target: &Target) -> Result<Repor
 
 fn between(session: &mut Session, first: &Target, second: &Target, only_names: bool) -> Result<Report, CliError> {
     let mut sides = Sides::open(session, first, second)?;
-    if only_names {
+    let mut report = Report { compared: !only_names, ..Report::default() };
+    if only_names || !sides.unlike.is_empty() {
         let first = sides.first.stored()?;
         let second = sides.second.stored()?;
-        return Ok(Report {
-            only_in_first: first.keys().filter(|name| !second.contains_key(*name)).cloned().collect(),
-            only_in_second: second.keys().filter(|name| !first.contains_key(*name)).cloned().collect(),
-            ..Report::default()
-        });
+        let stored = first.keys().chain(second.keys()).filter(|_| only_names);
+
+        // A secret that the user has named has no lines, so only the stored variables of a project count beside it.
+        let has_lines = !sides.first.is_named && !sides.second.is_named;
+        for name in stored.chain(&sides.unlike) {
+            let is_in_first = first.contains_key(name) || (has_lines && sides.first.sets_otherwise(name));
+            let is_in_second = second.contains_key(name) || (has_lines && sides.second.sets_otherwise(name));
+            let group = match (is_in_first, is_in_second) {
+                (true, false) => &mut report.only_in_first,
+                (false, true) => &mut report.only_in_second,
+                (true, true) if !only_names => &mut report.different,
+                _ => continue,
+            };
+            group.insert(name.clone());
+        }
+    }
+    if only_names {
+        return Ok(report);
     }
 
     let client = &sides.first.client;
-    let mut report = Report { compared: true, ..Report::default() };
     for pair in &sides.pairs {
         let diff =
             BulkDiff { uri: operation::name(client, &pair.first)?, other: operation::name(client, &pair.second)? };
@@ -131,7 +156,8 @@ fn between(session: &mut Session, first: &Target, second: &Target, only_names: b
         update::require_done(session, "cannot compare", &result)?;
         let found = result.differences.ok_or_else(|| CliError::missing_field("differences"))?;
 
-        let is_mapped = |key: &String| pair.keys.as_ref().is_none_or(|keys| keys.contains(key));
+        let is_mapped =
+            |key: &String| pair.keys.as_ref().is_none_or(|keys| keys.contains(key)) && !sides.is_unlike(pair, key);
         let is_only = sides.pairs.len() == 1;
         let label = |key: String| if is_only { key } else { format!("{key} ({})", pair.first.name()) };
         report.only_in_first.extend(found.missing.into_iter().filter(is_mapped).map(label));

@@ -1,16 +1,17 @@
 //! `environments`: lists, deletes and restores the environments of an application.
 
+mod change;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use keyward_agent::run::{ENVIRONMENT_MARK, Project};
-use keyward_api::applications::{folders, split, stage};
+use keyward_api::applications::{Applications, Pattern, order};
 use keyward_api::bulk::{SearchRequest, Status};
-use keyward_api::bulk_operations::{BulkDelete, BulkOperation, BulkUndelete};
-use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::{BulkDiff, BulkNames};
-use keyward_model::text::{printable, quoted};
+use keyward_model::text::printable;
 use keyward_sdk::Client;
+use keyward_sdk::kv::{self, SecretPath};
 use serde::Serialize;
 use serde_json::json;
 
@@ -18,11 +19,12 @@ use super::Writing;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::kv::operation::{self, BATCH, NOT_FOUND};
-use crate::shared::kv::update;
-use crate::shared::variables::Target;
-use crate::shared::variables::places::candidates;
-use crate::shared::{project, secret};
+use crate::shared::project::{self, Files};
+use crate::shared::variables::{Target, siblings};
 use crate::terminal::text::escaped;
+
+/// The names of an application's secrets with `{env}`, each with the environments that its folder has, if that is known.
+type Patterns = BTreeMap<String, Option<BTreeSet<String>>>;
 
 /// Arguments of `environments`.
 #[derive(Args)]
@@ -75,97 +77,76 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         return Err(CliError::Usage("give -environment and -secret after `delete` or `restore`".into()));
     }
     match &arguments.action {
-        Some(Action::Delete(one)) => change(session, one, true).map_err(super::advise_writing),
-        Some(Action::Restore(one)) => change(session, one, false).map_err(super::advise_writing),
+        Some(Action::Delete(one)) => change::delete(session, one).map_err(super::advise_writing),
+        Some(Action::Restore(one)) => change::restore(session, one).map_err(super::advise_writing),
         None if arguments.target.secret.is_none() && project::find()?.is_empty() => list_applications(session),
         None => list(session, &arguments.target),
     }
 }
 
-fn change(session: &mut Session, One { target, name, writing }: &One, deletes: bool) -> Result<(), CliError> {
-    let force = writing.begin(session);
-    let target = name.as_ref().map_or_else(|| Ok(target.clone()), |name| target.at(name))?;
-    if !target.is_one_place() {
-        return Err(CliError::Usage("name the environment".into()));
-    }
-
-    let mut project = target.open(session)?;
-    let secret = project.own_secret(None)?.versioned()?;
-    let mut own = project.review(session);
-    let client = &project.client;
-    let name = printable(&secret.name());
-
-    let current = operation::names(client, &secret)?;
-    update::require_done(session, &name, &current)?;
-    if current.deleted == deletes {
-        return session.output.print_status(&format!("{name} is {}", if deletes { "deleted" } else { "not deleted" }));
-    }
-
-    let version = current.version.get().copied().ok_or_else(|| CliError::missing_field("version"))?;
-    let uri = secret::pointer(client, &operation::name(client, &secret)?)?.to_string();
-    let request = || -> BulkOperation {
-        if deletes {
-            BulkDelete { uri: uri.clone(), versions: None }.into()
-        } else {
-            BulkUndelete { uri: uri.clone(), versions: vec![version] }.into()
-        }
-    };
-    // A node of the previous release has no dry run, and does not find this harm.
-    if deletes && !secret.keeps_deleted && operation::preview(client, [request()])?.contains(&None) {
-        let finding = Finding::new(HarmKind::Erases, format!("the store of {name} cannot restore it"));
-        own.push(finding.secret(secret.name()));
-    }
-
-    let preview = || operation::findings(client, [request()]);
-    if writing.dry_run {
-        own.extend(preview()?);
-        force.confirm(own)?;
-        return session.output.print_status(&format!("would {} {name}", if deletes { "delete" } else { "restore" }));
-    }
-
-    let result = force.send_with(own, preview, |accepted| operation::send_accepting(client, request(), accepted))?;
-    update::require_done(session, &name, &result)?;
-
-    if deletes {
-        let command = format!("keyward environments restore {}", quoted(&name));
-        return session.output.print_status(&format!("deleted {name}; `{command}` brings it back"));
-    }
-    // The server also confirms a request that has no effect.
-    if operation::names(client, &secret)?.deleted {
-        let hint = "`keyward copy` creates it anew";
-        return Err(CliError::Absent(format!("{name} was destroyed or has expired"), Some(hint.into())));
-    }
-    session.output.print_status(&format!("restored {name}"))
-}
-
 fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
     let client = target.open(session)?.client;
+    let files = project::nearest();
+    let settings_of = |session: &Session, name: Option<&str>| match &files {
+        Some(files) => files.settings(session, name),
+        None => {
+            let mut settings = Project::default();
+            settings.choose(name).map_err(CliError::Usage).map(|()| settings)
+        }
+    };
+    let chosen = settings_of(session, target.environment.as_deref())?;
+    let is_wanted = |name: &str| target.environment.as_ref().is_none_or(|only| only == name) && chosen.allows(name);
+    let state_of = |settings: &Project| if settings.server() == chosen.server() { "" } else { "on another server" };
+
+    let with_file = files.as_ref().filter(|_| target.secret.is_none()).map(Files::environments).unwrap_or_default();
+    let mut listed: BTreeSet<_> = chosen.environments.iter().chain(&with_file).cloned().collect();
+    listed.extend(chosen.mounts.keys().map(|(name, _)| name.clone()));
+
+    let patterns = patterns(&client, target, files.as_ref())?;
+    if patterns.is_empty() && with_file.is_empty() {
+        return Err(CliError::Usage("no secret has `{env}` in its name, as in `secret/{env}/shop`".into()));
+    }
+
     let mut environments = Vec::new();
     let mut is_listed = Vec::new();
     let mut is_complete = true;
-    let files = project::nearest();
-    let settings = files.as_ref().map(|files| files.settings(session, target.environment.as_deref()));
-    let mut settings = settings.transpose()?.unwrap_or_default();
-    let server = settings.server().map(str::to_owned);
-
-    for pattern in patterns(target)? {
-        let mut listed: BTreeSet<_> = settings.environments.iter().cloned().collect();
-        listed.extend(settings.mounts.keys().map(|(name, _)| name.clone()));
-        let found = candidates(&client, &pattern).unwrap_or_else(|| {
+    for (pattern, found) in patterns {
+        let found = found.unwrap_or_else(|| {
             let warning = format!("warning: cannot look for {pattern}; `@environments` can name them");
             session.output.hint(&printable(&warning));
-            is_complete &= !listed.is_empty();
+            is_complete &= !chosen.environments.is_empty() || !chosen.mounts.is_empty();
             BTreeSet::new()
         });
-        let mut names: Vec<_> = listed.union(&found).cloned().collect();
-        names.sort_by_cached_key(|name| stage(name).unwrap_or(usize::MAX));
+        let mut names: Vec<_> = listed.union(&found).map(String::as_str).filter(|name| is_wanted(name)).collect();
+        order(&mut names);
 
-        for name in names.into_iter().filter(|name| target.environment.as_ref().is_none_or(|only| only == name)) {
-            if settings.choose(Some(&name)).is_ok() {
-                let state = if settings.server() == server.as_deref() { "" } else { "on another server" };
-                is_listed.push(listed.contains(&name));
-                let secret = settings.secret_in_environment(&pattern);
-                environments.push(Environment { name, secret, state, variables: None });
+        // A folder's name may be none that an environment can have.
+        for name in names.into_iter().filter(|name| Project::default().choose(Some(name)).is_ok()) {
+            let mut settings = settings_of(session, Some(name))?;
+            let secret = settings.secret_in_environment(&pattern);
+            is_listed.push(listed.contains(name));
+            environments.push(Environment {
+                name: name.to_owned(),
+                secret,
+                state: state_of(&settings),
+                variables: None,
+            });
+        }
+    }
+
+    // The file of an environment may map further secrets.
+    for (files, name) in files.iter().flat_map(|files| with_file.iter().map(move |name| (files, name))) {
+        if !is_wanted(name) {
+            continue;
+        }
+        let mut lines = files.settings(session, Some(name))?;
+        files.read_variables(&mut lines)?;
+        let state = state_of(&lines);
+        for secret in &lines.own_secrets {
+            let is_stored = || kv::locate(&client, None, secret).and_then(SecretPath::in_kv_mount).is_ok();
+            if environments.iter().all(|known| known.secret != *secret) && (!state.is_empty() || is_stored()) {
+                is_listed.push(true);
+                environments.push(Environment { name: name.clone(), secret: secret.clone(), state, variables: None });
             }
         }
     }
@@ -201,40 +182,28 @@ fn list(session: &mut Session, target: &Target) -> Result<(), CliError> {
     }
 }
 
-/// The names of the application's secrets, with `{env}`.
-fn patterns(target: &Target) -> Result<BTreeSet<String>, CliError> {
-    let mut patterns = BTreeSet::new();
-    match (&target.secret, project::nearest()) {
-        (Some(name), _) if name.contains(ENVIRONMENT_MARK) => patterns.extend([name.clone()]),
-        (Some(name), _) => {
-            patterns.extend(split(name).map(|(before, _, after)| [before, after].join(ENVIRONMENT_MARK)))
-        }
-        (None, Some(files)) => {
-            // Without a chosen environment, the mark stays in the names.
-            let mut project = Project::default();
-            files.each(|text| project.read_variables(text))?;
-            let has_whole =
-                project.mappings.iter().any(|it| it.key().is_none() && it.secret().contains(ENVIRONMENT_MARK));
-            let mappings = project.mappings.iter().filter(|mapping| mapping.key().is_none() || !has_whole);
-            patterns.extend(mappings.map(|mapping| mapping.secret().to_owned()));
-        }
-        (None, None) => {}
+fn patterns(client: &Client, target: &Target, files: Option<&Files>) -> Result<Patterns, CliError> {
+    let declared = |text: &str| Some((text.to_owned(), siblings::of_pattern(client, Pattern::parse(text)?)));
+    if let Some(name) = &target.secret {
+        let derived = || siblings::of_secret(client, name).map(|(pattern, names)| (pattern.to_string(), names));
+        return Ok(declared(name).or_else(derived).into_iter().collect());
     }
 
-    patterns.retain(|pattern| pattern.contains(ENVIRONMENT_MARK));
-    if patterns.is_empty() {
-        return Err(CliError::Usage("no secret has `{env}` in its name, as in `secret/{env}/shop`".into()));
+    // Without a chosen environment, the mark stays in the names.
+    let mut project = Project::default();
+    if let Some(files) = files {
+        files.each(|text| project.read_variables(text))?;
     }
-    Ok(patterns)
+    let has_whole = project.mappings.iter().any(|it| it.key().is_none() && it.secret().contains(ENVIRONMENT_MARK));
+    let mappings = project.mappings.iter().filter(|mapping| mapping.key().is_none() || !has_whole);
+    let secrets: BTreeSet<_> = mappings.map(|mapping| mapping.secret()).collect();
+    Ok(secrets.into_iter().filter_map(declared).collect())
 }
 
 /// The other environments of `secret` in which `key` has the same present value, as far as the caller may compare them.
 pub(super) fn with_same_value(client: &Client, secret: &str, key: &str) -> Vec<String> {
-    let Some((before, own, after)) = split(secret) else { return Vec::new() };
-    let names = candidates(client, &[before, after].join(ENVIRONMENT_MARK)).unwrap_or_default();
-    // The name of a folder would make the whole request invalid.
-    let others = names.iter().filter(|name| name.as_str() != own && !name.contains('/'));
-    let others: Vec<_> = others.map(|name| format!("{before}{name}{after}")).collect();
+    let Some((pattern, Some(names))) = siblings::of_secret(client, secret) else { return Vec::new() };
+    let others: Vec<_> = names.iter().map(|name| pattern.path(name)).filter(|other| other != secret).collect();
 
     let mut found = Vec::new();
     for chunk in others.chunks(BATCH) {
@@ -263,28 +232,12 @@ fn list_applications(session: &mut Session) -> Result<(), CliError> {
         paths.remove(&secret.path);
     }
 
-    let mut applications = BTreeMap::<String, Vec<String>>::new();
-    let mut others = Vec::new();
-    for path in paths {
-        match split(path) {
-            Some((before, name, after)) => {
-                applications.entry([before, after].join(ENVIRONMENT_MARK)).or_default().push(name.to_owned());
-            }
-            None => others.push(path.clone()),
-        }
-    }
-    for path in &others {
-        let mut patterns = folders(path).map(|(before, name, after)| ([before, after].join(ENVIRONMENT_MARK), name));
-        match patterns.find(|(pattern, _)| applications.contains_key(pattern)) {
-            Some((pattern, name)) => applications.entry(pattern).or_default().push(name.to_owned()),
-            None => applications.extend([(path.clone(), Vec::new())]),
-        }
-    }
-    for names in applications.values_mut() {
-        names.sort_by_cached_key(|name| stage(name).unwrap_or(usize::MAX));
-    }
+    let Applications { environments, others } = Applications::of(paths.into_iter().map(String::as_str), None);
+    let alone = others.into_iter().map(|path| (path.to_owned(), Vec::new()));
+    let applications: BTreeMap<_, _> =
+        environments.into_iter().map(|(pattern, names)| (pattern.to_string(), names)).chain(alone).collect();
 
-    let row = |(pattern, names): (&String, &Vec<String>)| {
+    let row = |(pattern, names): (&String, &Vec<&str>)| {
         vec![escaped(pattern).into_owned(), escaped(&names.join(", ")).into_owned()]
     };
     session.output.rows(&json!(applications), &["Application", "Environments"], applications.iter().map(row))?;

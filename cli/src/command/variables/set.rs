@@ -7,7 +7,7 @@ use clap::Args;
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::rotations::{Alphabet, Generator};
 use keyward_api::variables::{BulkEdit, Existing, VariableEdit};
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 use serde_json::Value;
 
 use super::{Conflicts, Writing, require_names};
@@ -81,7 +81,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         };
         edit.exact = true;
     }
-    for (secret, _) in writes.values() {
+    for (secret, edit) in writes.values_mut() {
+        edit.recreate = project.is_deleted(session, secret)? && project.client.is_keyward()?;
         project.note_write(session, secret, false);
     }
     let mut own = project.review(session);
@@ -103,7 +104,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
 
     let edits: Vec<_> = writes.into_values().collect();
-    update::edit_each(session, &project.client, &edits, own, &force)
+    update::edit_each(session, &project.client, &edits, own, &force)?;
+
+    for (secret, _) in edits.iter().filter(|(_, edit)| edit.recreate) {
+        let name = quoted(&printable(&secret.name()));
+        session.output.hint(&format!(
+            "note: {name} was deleted, and starts anew; `keyward environments restore {name}` adds its former variables"
+        ));
+    }
+    Ok(())
 }
 
 impl Arguments {

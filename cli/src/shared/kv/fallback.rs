@@ -31,7 +31,7 @@ pub(crate) fn edit_each(
     mut own: Vec<Finding>,
     force: &Force,
 ) -> Result<(), CliError> {
-    // Only a copy can create its destination anew.
+    // Only Keyward creates a deleted secret anew.
     if edits.iter().any(|(_, edit)| edit.recreate || edit.undo) {
         return operation::require_keyward(client);
     }

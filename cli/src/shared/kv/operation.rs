@@ -5,6 +5,7 @@ use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage, SearchRequest
 use keyward_api::bulk_operations::{BulkOperation, BulkRequest};
 use keyward_api::error::Code;
 use keyward_api::outcome::{Accepted, Finding};
+use keyward_api::projects::ProjectLines;
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::routes::secrets::SEARCH_SECRETS;
 use keyward_api::variables::{BulkNames, VariableEdit};
@@ -36,17 +37,19 @@ pub(crate) fn set(value: &Value) -> VariableEdit {
 
 /// Has the server apply one operation that does no harm.
 pub(crate) fn send(client: &Client, operation: impl Into<BulkOperation>) -> Result<OperationResult, CliError> {
-    send_accepting(client, operation, &Accepted::NONE)
+    send_accepting(client, operation, &[], &Accepted::NONE)
 }
 
-/// Has the server apply one operation, in spite of the `accepted` harm.
+/// Has the server apply one operation, in spite of the `accepted` harm, which may be to the `projects`.
 pub(crate) fn send_accepting(
     client: &Client,
     operation: impl Into<BulkOperation>,
+    projects: &[ProjectLines],
     accepted: &Accepted,
 ) -> Result<OperationResult, CliError> {
     require_keyward(client)?;
-    Ok(post(client, BulkRequest { force: accepted.clone(), ..BulkRequest::of([operation]) })?.only()?)
+    let request = BulkRequest { force: accepted.clone(), projects: projects.to_vec(), ..BulkRequest::of([operation]) };
+    Ok(post(client, request)?.only()?)
 }
 
 /// Sends a batch of changes, also to a node of the previous release.

@@ -7,6 +7,7 @@ use keyward_api::bulk::OperationResult;
 use keyward_api::bulk_operations::BulkRequest;
 use keyward_api::error::Code;
 use keyward_api::outcome::{Accepted, Finding, Outcome};
+use keyward_api::projects::ProjectLines;
 use keyward_api::variables::{BulkEdit, VariableEdit, VariableName};
 use keyward_model::text::quoted;
 use keyward_sdk::kv::{Engine, SecretPath};
@@ -20,6 +21,7 @@ use super::outcome::report;
 use crate::error::{CliError, additions, rule};
 use crate::session::Session;
 use crate::shared::confirm::Force;
+use crate::shared::project::lines;
 use crate::terminal::input;
 use crate::terminal::text::escaped;
 
@@ -114,7 +116,7 @@ pub(crate) fn live(secret: &SecretPath, Version { number, data }: Version) -> Re
 
 fn deleted(secret: &SecretPath) -> CliError {
     let name = quoted(&secret.name());
-    let hint = format!("`keyward environments restore {name}` brings it back, and `keyward copy` starts anew");
+    let hint = format!("`keyward environments restore {name}` brings it back, and `keyward set` or `copy` starts anew");
     CliError::Absent(format!("the current version of {name} is deleted"), Some(hint))
 }
 
@@ -131,9 +133,11 @@ pub(crate) fn edit_each(
         return fallback::edit_each(session, client, edits, own, force);
     }
     print_policy(session, edits)?;
+    let projects = projects_of(session, edits);
     if let [(secret, _)] = edits {
-        let result =
-            operation::judged(session, own, force, |is_dry, accepted| send_one(client, edits, is_dry, accepted))?;
+        let result = operation::judged(session, own, force, |is_dry, accepted| {
+            send_one(client, edits, &projects, is_dry, accepted)
+        })?;
         return report(session, secret, &result);
     }
 
@@ -141,7 +145,7 @@ pub(crate) fn edit_each(
     let is_preview = session.global.is_preview;
     if is_preview || !session.global.is_dry_run() {
         for batch in edits.chunks(BATCH) {
-            for ((secret, _), result) in batch.iter().zip(send(client, batch, true, &Accepted::NONE)?) {
+            for ((secret, _), result) in batch.iter().zip(send(client, batch, &projects, true, &Accepted::NONE)?) {
                 check(&secret.name(), &result)?;
                 if is_preview {
                     report(session, secret, &result)?;
@@ -156,7 +160,9 @@ pub(crate) fn edit_each(
     }
 
     for batch in edits.chunks(BATCH) {
-        for ((secret, _), result) in batch.iter().zip(force.send(|accepted| send(client, batch, false, accepted))?) {
+        for ((secret, _), result) in
+            batch.iter().zip(force.send(|accepted| send(client, batch, &projects, false, accepted))?)
+        {
             report(session, secret, &result)?;
         }
     }
@@ -210,7 +216,9 @@ pub(crate) fn edit(
     }
     let edits = [(secret.clone(), change)];
     print_policy(session, &edits)?;
-    operation::judged(session, own, force, |is_dry, accepted| send_one(client, &edits, is_dry, accepted)).map(Some)
+    let projects = projects_of(session, &edits);
+    operation::judged(session, own, force, |is_dry, accepted| send_one(client, &edits, &projects, is_dry, accepted))
+        .map(Some)
 }
 
 /// Ends a command with `-output-policy`. Policies name Vault's path, and not that of the request.
@@ -224,19 +232,29 @@ fn print_policy(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Resu
     Err(CliError::Quiet(0))
 }
 
+/// The projects that must still start after these edits. A move also changes its source.
+fn projects_of(session: &Session, edits: &[(SecretPath, BulkEdit)]) -> Vec<ProjectLines> {
+    let variables = edits.iter().flat_map(|(_, edit)| edit.variables.values());
+    let sources = variables.filter_map(|variable| variable.move_from.as_ref()?.uri.clone());
+    let secrets: Vec<_> = edits.iter().map(|(secret, _)| secret.name()).chain(sources).collect();
+    lines::using(session, &secrets)
+}
+
 fn send_one(
     client: &Client,
     edits: &[(SecretPath, BulkEdit)],
+    projects: &[ProjectLines],
     dry_run: bool,
     accepted: &Accepted,
 ) -> Result<OperationResult, CliError> {
-    send(client, edits, dry_run, accepted)?.pop().ok_or_else(|| CliError::missing_field("results"))
+    send(client, edits, projects, dry_run, accepted)?.pop().ok_or_else(|| CliError::missing_field("results"))
 }
 
 /// Sends the edits as one batch, and returns a result for each.
 fn send(
     client: &Client,
     edits: &[(SecretPath, BulkEdit)],
+    projects: &[ProjectLines],
     dry_run: bool,
     accepted: &Accepted,
 ) -> Result<Vec<OperationResult>, CliError> {
@@ -251,7 +269,7 @@ fn send(
         operations.push(change);
     }
 
-    let request = BulkRequest { force: accepted.clone(), ..BulkRequest::of(operations) };
+    let request = BulkRequest { force: accepted.clone(), projects: projects.to_vec(), ..BulkRequest::of(operations) };
     let results = operation::post(client, request).map_err(|error| name_the_rights(error.into(), edits))?.results;
     if results.len() != edits.len() {
         return Err(CliError::missing_field("results"));

@@ -74,7 +74,9 @@ impl VariableArguments {
         if let Some(name) = &self.environment
             && !project.uses_environment
         {
-            return Err(CliError::Usage(format!("the environment `{name}` is unknown: no mapping has `{{env}}`")));
+            return Err(CliError::Usage(format!(
+                "the environment `{name}` is unknown: no mapping has `{{env}}`, and there is no keyward.{name}.env"
+            )));
         }
 
         // -env and -use replace the project's mappings, but only another file replaces its server.
@@ -129,7 +131,7 @@ impl VariableArguments {
         if self.ignores_overrides || (!has_flags && project.environment != files.own_environment()) {
             files.take_overrides();
         }
-        files.each(|text| project.read_variables(text))?;
+        files.read_variables(&mut project)?;
 
         let inherited =
             if names.is_empty() || self.ignores_overrides { Vec::new() } else { inherited_overrides(session) };

@@ -3,14 +3,15 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_agent::run::{ENVIRONMENT_MARK, Mapping, Project};
-use keyward_api::applications::stage;
+use keyward_agent::run::{Mapping, Project};
+use keyward_api::applications::{Pattern, stage};
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::VariableChange;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 use keyward_sdk::kv::{self, Engine, SecretPath};
 
+use super::siblings;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::kv::folder::Version;
@@ -21,6 +22,14 @@ use crate::terminal::text::suggestion;
 
 /// The key of each variable that a mapping with `*` sets.
 type Keys = BTreeMap<String, String>;
+
+/// The KV secrets of an environment that no other environment uses.
+pub(crate) struct OwnSecrets {
+    /// The one that `*` maps.
+    pub(crate) whole: Option<SecretPath>,
+    /// The others, each with the keys that are mapped.
+    pub(crate) by_key: Vec<(SecretPath, BTreeSet<String>)>,
+}
 
 /// A project's mappings, and the answers of the server about them, so that many names cost few requests.
 pub(crate) struct Places {
@@ -36,6 +45,8 @@ pub(crate) struct Places {
     shared: BTreeMap<String, Option<String>>,
     /// Whether a secret exists, for those whose current version was read.
     exists: BTreeMap<String, bool>,
+    /// Those of them whose current version is deleted.
+    deleted: BTreeSet<String>,
     /// The harm that the command would do, besides changing those.
     harm: Vec<Finding>,
     /// Whether the environment comes from the flag or the variable, and may be misspelt.
@@ -57,6 +68,7 @@ impl Places {
             keys: BTreeMap::new(),
             shared: BTreeMap::new(),
             exists: BTreeMap::new(),
+            deleted: BTreeSet::new(),
             harm: Vec::new(),
             is_environment_given: false,
             is_named: false,
@@ -147,6 +159,31 @@ impl Places {
         Err(CliError::Usage("no KV secret is named: give -secret=SECRET".into()))
     }
 
+    /// The secrets that make up the environment. If it has none of its own, that is the shared one.
+    pub(crate) fn own_secrets(&mut self) -> Result<OwnSecrets, CliError> {
+        let mut whole = BTreeMap::new();
+        let mut by_key = BTreeMap::new();
+        for index in self.indices(|mapping| !self.project.shares(mapping)) {
+            let Some(secret) = self.secret(index)? else { continue };
+            if let Some(key) = self.project.mappings[index].key() {
+                let (_, keys) = by_key.entry(secret.name()).or_insert_with(|| (secret, BTreeSet::new()));
+                keys.insert(key.to_owned());
+            } else {
+                whole.insert(secret.name(), secret);
+            }
+        }
+        by_key.retain(|name, _| !whole.contains_key(name));
+
+        let is_clear = whole.len() == 1 || (whole.is_empty() && !by_key.is_empty());
+        let whole = if is_clear { whole.into_values().next() } else { Some(self.own_secret(None)?) };
+        Ok(OwnSecrets { whole, by_key: by_key.into_values().collect() })
+    }
+
+    /// The project's lines in this environment.
+    pub(crate) fn lines(&self) -> &Project {
+        &self.project
+    }
+
     /// Each mapping, with its secret unless that is outside a KV mount.
     pub(crate) fn sources(&mut self) -> Result<Vec<(&Mapping, Option<SecretPath>)>, CliError> {
         let secrets =
@@ -188,6 +225,24 @@ impl Places {
     /// Remembers whether the secret exists.
     pub(crate) fn note_version(&mut self, secret: &SecretPath, current: &Version) {
         self.exists.insert(secret.name(), current.number > 0 || current.data.is_some());
+        if current.number > 0 && current.data.is_none() {
+            self.deleted.insert(secret.name());
+        }
+    }
+
+    /// Whether the current version of a secret is known to be deleted.
+    pub(crate) fn is_deleted(&mut self, session: &Session, secret: &SecretPath) -> Result<bool, CliError> {
+        // A secret that `*` maps was looked at when its variables were placed.
+        let name = secret.name();
+        let is_star = |mapping: &Mapping| mapping.key().is_none() && mapping.secret() == name;
+        let is_unknown = !self.exists.contains_key(&name) && !self.project.mappings.iter().any(is_star);
+        if is_unknown
+            && !session.global.is_dry_run()
+            && let Some(current) = update::subkeys(&self.client, secret)?
+        {
+            self.note_version(secret, &current);
+        }
+        Ok(self.deleted.contains(&name))
     }
 
     /// Notes a write for [`Places::review`]. If it creates an environment, its name may be misspelt. Unless it is a
@@ -324,24 +379,13 @@ impl Places {
     }
 }
 
-/// The names in a pattern's folder that fit in the place of `{env}`. `None` if it cannot be listed.
-pub(crate) fn candidates(client: &Client, pattern: &str) -> Option<BTreeSet<String>> {
-    let (before, after) = pattern.split_once(ENVIRONMENT_MARK)?;
-    let (folder, start) = before.rsplit_once('/')?;
-    let end = after.split_inclusive('/').next().unwrap_or_default();
-
-    let listing = kv::locate(client, None, folder).and_then(SecretPath::in_kv_mount);
-    let entries = listing.and_then(|folder| kv::list(client, &folder.listing())).ok()?;
-    Some(entries.iter().filter_map(|entry| entry.strip_prefix(start)?.strip_suffix(end)).map(str::to_owned).collect())
-}
-
 /// The secret `name` in an environment that was probably meant instead of a new `environment`.
 fn sibling(client: &Client, name: &str, environment: &str, is_copy: bool) -> Option<String> {
     let is_production = !is_copy && stage(environment) >= stage("prod");
     name.match_indices(environment).find_map(|(at, _)| {
         let (before, rest) = name.split_at(at);
         let after = rest.strip_prefix(environment)?;
-        let known = candidates(client, &[before, after].join(ENVIRONMENT_MARK))?;
+        let known = siblings::of_pattern(client, Pattern { before, after })?;
         let latest = known.iter().max_by_key(|other| stage(other));
         let earlier = latest.filter(|other| is_production && stage(other).is_some_and(|it| Some(it) < stage("prod")));
         Some([before, &close_environment(environment, &known).or(earlier.cloned())?, after].concat())

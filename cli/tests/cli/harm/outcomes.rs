@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::project::Home;
-use crate::variables::{data, shop};
+use crate::variables::{data, shop, shop_with_reference};
 
 /// Returns the refusal, which must advise exactly these kinds.
 #[track_caller]
@@ -107,10 +107,9 @@ fn one_refusal_has_the_findings_of_the_project_and_of_the_server() {
 
 #[test]
 fn a_reserved_or_missing_name_hides_no_harm() {
-    let home = shop();
+    let home = shop_with_reference();
     assert!(refused(&home, "kv put secret/dev/shop NODE_OPTIONS=1", "drops").contains("`A`"));
 
-    home.out("set URL=db://${A}");
     assert!(refused(&home, "unset GONE A", "breaks").contains("`URL`"));
     let run = home.run("unset GONE B").expect(0);
     assert!(run.out.contains("removed B") && run.err.contains("no stored variable `GONE`"), "{}", run.err);
@@ -192,8 +191,7 @@ fn a_change_that_changes_nothing_says_so_and_takes_no_undo() {
 
 #[test]
 fn a_dry_run_shows_the_findings_and_is_not_refused() {
-    let home = shop();
-    home.out("set URL=db://${A}");
+    let home = shop_with_reference();
     read_as_program(&home, "secret/dev/shop");
     home.write("all.json", r#"{"shop": {"A": "a"}}"#);
     let before = home.out("history");

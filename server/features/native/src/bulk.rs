@@ -82,7 +82,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     // permit and deny them in the same way on every server.
     context.request.stands_for_vault.set(batch.operations.iter().all(Operation::is_about_variables));
 
-    let decider = BatchAuthorizer::new(context, &batch)?;
+    let decider = Box::pin(BatchAuthorizer::new(context, &batch)).await?;
     let fingerprint = RequestFingerprint::of(context.request, &session.key, &*context.keys()?);
     if let Some(purpose) = &batch.purpose {
         context.update_audit(|audit_context| audit_context.set_purpose(purpose));

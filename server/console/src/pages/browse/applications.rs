@@ -1,9 +1,9 @@
 //! Applications: secrets whose paths differ only in the environment. The script fills their table of variables.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use askama::Template;
-use keyward_api::applications::{folders, split, stage};
+use keyward_api::applications::{self, Pattern, order};
 use keyward_model::OrderBy as _;
 
 use super::environments::siblings;
@@ -29,7 +29,7 @@ struct ApplicationPage<'a> {
 
 struct Application<'a> {
     /// One of its secrets.
-    path: &'a str,
+    path: String,
     /// The parts of each path around the environment.
     before: &'a str,
     after: &'a str,
@@ -50,34 +50,22 @@ struct Applications<'a> {
 }
 
 impl<'a> Application<'a> {
-    fn of(path: &'a str) -> Option<Self> {
-        split(path).map(|(before, name, after)| Self { path, before, after, environments: vec![name] })
+    fn new(pattern: Pattern<'a>, environments: Vec<&'a str>) -> Self {
+        let path = pattern.path(environments.first().copied().unwrap_or_default());
+        Self { path, before: pattern.before, after: pattern.after, environments }
     }
 
     /// The applications that these secrets form, by name.
     fn all_of(paths: impl Iterator<Item = &'a String>) -> Vec<Self> {
-        let mut applications = BTreeMap::new();
-        let mut others = Vec::new();
-        for path in paths {
-            let Some(found) = Self::of(path) else {
-                others.push(path.as_str());
-                continue;
-            };
-            let environments = found.environments.clone();
-            applications.entry((found.name(), found.before, found.after)).or_insert(found).add(environments);
-        }
-
-        for (before, name, after) in others.into_iter().flat_map(folders) {
-            if let Some(application) = applications.values_mut().find(|it| it.before == before && it.after == after) {
-                application.add([name]);
-            }
-        }
-        applications.into_values().collect()
+        let found = applications::Applications::of(paths.map(String::as_str), None).environments;
+        let mut all: Vec<_> = found.into_iter().map(|(pattern, names)| Self::new(pattern, names)).collect();
+        all.order_by_key(Self::name);
+        all
     }
 
     fn add(&mut self, environments: impl IntoIterator<Item = &'a str>) {
         self.environments.extend(environments);
-        self.environments.order_by_key(|name| (stage(name).unwrap_or(usize::MAX), *name));
+        order(&mut self.environments);
         self.environments.dedup();
     }
 
@@ -99,7 +87,7 @@ impl<'a> Application<'a> {
     }
 
     fn link(&self) -> Link {
-        let link = Link::to("application").with("path", self.path);
+        let link = Link::to("application").with("path", &self.path);
         self.environments.iter().fold(link, |link, name| link.with("env", name))
     }
 }
@@ -108,7 +96,7 @@ impl<'a> Application<'a> {
 async fn named_secrets(context: &Context, mounts: &Mounts) -> Vec<String> {
     let mut named: Vec<(String, Option<listing::Details>)> = Vec::new();
     for place in places::below(context, mounts, "").await {
-        if !place.path.ends_with(['/', '*']) && Application::of(&place.path).is_some() {
+        if !place.path.ends_with(['/', '*']) && Pattern::of_usual(&place.path).is_some() {
             named.push((place.path, None));
         }
     }
@@ -179,42 +167,60 @@ pub(super) async fn create(context: &Context) -> Outcome {
     environments.retain(|environment| !environment.is_empty());
     let paths: Vec<_> = environments.iter().map(|environment| format!("{before}{environment}{after}")).collect();
     let recognised =
-        paths.iter().filter_map(|path| Application::of(path)).find(|one| one.before == before && one.after == after);
+        Application::all_of(paths.iter()).into_iter().find(|one| one.before == before && one.after == after);
     let Some(mut application) = recognised else {
         return Err(Failure::invalid("These paths would not be recognised as an application.").with_hint(
             "Give one environment a usual name, such as dev, staging or prod, and the application another.",
         ));
     };
 
-    SecretAddress::find(context, application.path).await?;
+    SecretAddress::find(context, &application.path).await?;
     application.add(environments);
     Ok(Reply::done(application.link(), "Add a variable to create the application."))
+}
+
+/// The secrets that may be other environments of `path`. The script drops those that do not exist.
+async fn relatives(context: &Context, path: &str) -> Result<Vec<String>, Failure> {
+    let mounts = Mounts::read(context).await?;
+    let usual = Pattern::of_usual(path).map(|(pattern, _)| pattern);
+
+    // The search finds the environments with unusual names, without a request for each neighbouring folder.
+    let mount = mounts.find(usual.map_or(path, |pattern| pattern.before));
+    let part = match usual {
+        Some(Pattern { before, after: "" }) => mount.map_or(before, |mount| mount.relative(before)),
+        Some(Pattern { after, .. }) => after.trim_matches('/'),
+        None => split_name(path).1,
+    };
+    let found = search::ask(context, mount, part, "", APPLICATION_SECRETS_MAX).await.ok();
+    let is_complete = found.as_ref().is_some_and(|page| page.next.is_none() && page.unavailable.is_empty());
+    let mut paths: Vec<_> = found.into_iter().flat_map(|page| page.secrets).map(|secret| secret.path).collect();
+
+    if let Some(pattern) = usual {
+        let (parent, _) = split_name(pattern.before);
+        let listed = crate::pages::secret::optional(siblings(context, &mounts, parent).await)?;
+        for sibling in listed.map(|listed| listed.names).unwrap_or_default() {
+            let counterpart = format!("{parent}{sibling}{}", pattern.after.trim_start_matches('/'));
+            if !is_complete || Pattern::of_usual(&counterpart).is_some_and(|(other, _)| other == pattern) {
+                paths.push(counterpart);
+            }
+        }
+    }
+    Ok(paths)
 }
 
 pub(super) async fn page(context: &Context) -> Outcome {
     let path = context.param("path");
     SecretAddress::find(context, path).await?;
+
+    let relatives = relatives(context, path).await?;
+    let all = applications::Applications::of(relatives.iter().map(String::as_str).chain([path]), None);
+    let found = all.with_secret(path).map(|(pattern, names)| Application::new(pattern, names));
+
     let (folder, name) = split_name(path);
-    let alone = Application { path, before: folder, after: "", environments: vec![name] };
-
-    let mut names = Vec::new();
-    if let Some(application) = Application::of(path) {
-        let (parent, _) = split_name(application.before);
-        let mounts = Mounts::read(context).await?;
-        let found = crate::pages::secret::optional(siblings(context, &mounts, parent).await)?;
-        for sibling in found.map(|found| found.names).unwrap_or_default() {
-            let counterpart = format!("{parent}{sibling}{}", application.after.trim_start_matches('/'));
-            let other = Application::of(&counterpart)
-                .filter(|it| it.before == application.before && it.after == application.after);
-            names.extend(other.into_iter().flat_map(|it| it.environments).map(str::to_owned));
-        }
-    }
-
-    let title = Application::of(path).map_or_else(|| name.to_owned(), |application| application.name());
-    let mut application = Application::of(path).unwrap_or(alone);
-    application.add(names.iter().map(String::as_str));
+    let title = found.as_ref().map_or_else(|| name.to_owned(), Application::name);
+    let mut application = found.unwrap_or_else(|| Application::new(Pattern { before: folder, after: "" }, vec![name]));
     application.add(context.params("env").into_iter().map(str::trim).filter(|name| !name.is_empty()));
-    let Application { path, before, after, environments } = application;
+    let Application { before, after, environments, .. } = application;
     let paths: Vec<_> = environments.iter().map(|name| format!("{before}{name}{after}")).collect();
     if let Some(card) = request::instead_of(context, &paths).await? {
         return Ok(card);

@@ -10,12 +10,13 @@
 //! | `state` | a secret at one moment, and the state that a change leads to |
 //! | `values` | the lists of variables, `drops` and `exposes` |
 //! | `losses` | `erases` and `in-use` |
-//! | `references` | `breaks` |
+//! | `references`, `projects` | `breaks` |
 //! | `mistakes`, `moves` | requests that look like slips, and access that does not follow a secret |
 
 mod losses;
 mod mistakes;
 mod moves;
+mod projects;
 mod references;
 mod stance;
 mod state;
@@ -37,6 +38,7 @@ use keyward_wire::json::Raw;
 
 pub(crate) use self::losses::{DELETES_CURRENT, shortens};
 pub(super) use self::mistakes::{of_erasure, of_undo};
+pub use self::projects::Projects;
 pub use self::stance::{Arrival, Intent, Judge, Stance};
 pub(super) use self::state::State;
 use super::write::ChangeOutcome;
@@ -153,7 +155,7 @@ impl<'a> Comparison<'a> {
         findings.extend(self.erased(&outcome, open));
         findings.extend(self.in_use(&outcome));
         findings.extend(self.exposed(&mut outcome)?);
-        findings.extend(self.broken(&outcome));
+        findings.extend(self.in_projects(self.broken(&outcome)));
         findings.extend(self.mistakes(open)?);
 
         outcome.findings = findings.into_iter().map(Finding::identified).collect();

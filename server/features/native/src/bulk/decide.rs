@@ -26,7 +26,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::escaped;
 use keyward_model::{SecretBytes, SecretUri};
 use keyward_rotation::{Scope, Start};
-use keyward_secrets::store::{Arrival, Intent, Judge, ReadNames, Rehearsal, SecretStore, Stance, is_kv1};
+use keyward_secrets::store::{Arrival, Intent, Judge, Projects, ReadNames, Rehearsal, SecretStore, Stance, is_kv1};
 
 use super::edit::AuthorizedEdit;
 use super::erase::AuthorizedErase;
@@ -128,6 +128,7 @@ pub(super) struct BatchAuthorizer<'c, 'a> {
     context: &'c Context<'a>,
     authorizer: Authorizer<'a>,
     batch: &'a Batch,
+    projects: Option<Rc<Projects>>,
     prechecked_bytes: Cell<usize>,
 }
 
@@ -136,13 +137,10 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     ///
     /// # Errors
     /// The request has no token.
-    pub(super) fn new(context: &'c Context<'a>, batch: &'a Batch) -> Result<Self, Refusal> {
-        Ok(Self {
-            context,
-            authorizer: context.authorizer()?.with_purpose(batch.purpose.as_deref()),
-            batch,
-            prechecked_bytes: Cell::new(0),
-        })
+    pub(super) async fn new(context: &'c Context<'a>, batch: &'a Batch) -> Result<Self, Refusal> {
+        let authorizer = context.authorizer()?.with_purpose(batch.purpose.as_deref());
+        let projects = Projects::load(authorizer, &batch.projects).await?;
+        Ok(Self { context, authorizer, batch, projects, prechecked_bytes: Cell::new(0) })
     }
 
     /// Authorizes one operation. `is_repeated` means that an earlier attempt ran it and may have created the secret.
@@ -239,7 +237,11 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     }
 
     fn judge(&self, change: &Authorization<'_, Change>) -> Result<Rc<Judge>, Refusal> {
-        Judge::new(change, self.batch.force.clone())
+        let judge = Judge::new(change, self.batch.force.clone())?;
+        if let Some(projects) = &self.projects {
+            judge.protect(projects);
+        }
+        Ok(judge)
     }
 
     async fn edit(

@@ -4,6 +4,7 @@ pub(super) mod edit;
 
 use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest, BulkSet};
 use keyward_api::outcome::Accepted;
+use keyward_api::projects::{PROJECT_OPERATIONS_MAX, PROJECTS_MAX, ProjectLines};
 use keyward_api::rotations::StartRequest;
 use keyward_api::variables::BulkErase;
 use keyward_api::{Null, Nullable, SecretJson};
@@ -40,6 +41,8 @@ pub(super) struct Batch {
     pub(super) force: Accepted,
     /// Whether no operation changes anything.
     pub(super) is_dry_run: bool,
+    /// The projects that must still start afterwards.
+    pub(super) projects: Vec<ProjectLines>,
     /// The declared purpose.
     pub(super) purpose: Option<String>,
 }
@@ -111,10 +114,24 @@ impl Batch {
     /// The body is invalid. Errors in operations are reported by index.
     pub(super) fn read(body: Option<&Object<'_>>) -> Result<Self, Refusal> {
         const MESSAGE: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
-        let BulkRequest::<IgnoredAny> { operations: unread, continue_on_error, atomic, force, dry_run, purpose } =
-            message(body, Null::Invalid)?;
+        let BulkRequest::<IgnoredAny> {
+            operations: unread,
+            continue_on_error,
+            atomic,
+            force,
+            dry_run,
+            projects,
+            purpose,
+        } = message(body, Null::Invalid)?;
         if !(1..=OPERATIONS_MAX).contains(&unread.len()) {
             return Err(invalid(MESSAGE));
+        }
+
+        if projects.len() > PROJECTS_MAX || !projects.iter().all(ProjectLines::is_within_limits) {
+            return Err(invalid("there are at most 4 `projects`, each with 64 secrets and 16 mappings without a key"));
+        }
+        if !projects.is_empty() && unread.len() > PROJECT_OPERATIONS_MAX {
+            return Err(invalid("with `projects`, a batch has at most 16 operations"));
         }
 
         let list: Vec<_> = body.and_then(|body| body.get("operations")).into_iter().flat_map(Raw::elements).collect();
@@ -140,7 +157,7 @@ impl Batch {
             return Err(invalid("a request generates, copies, moves or undoes at most 1000 variables"));
         }
         let purpose = purpose.map(check_purpose).transpose()?;
-        Ok(Self { operations, continue_on_error, atomic, force, is_dry_run: dry_run, purpose })
+        Ok(Self { operations, continue_on_error, atomic, force, is_dry_run: dry_run, projects, purpose })
     }
 }
 

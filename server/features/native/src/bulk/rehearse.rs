@@ -39,7 +39,16 @@ pub(super) async fn judge(
         }
     }
 
-    let mut rehearsal = Rehearsal::of_batch(changes.iter().flatten().count());
+    // A project is judged by the end of the batch, so each change must know the results of the later ones.
+    let count = changes.iter().flatten().count();
+    if count > 1 && !batch.projects.is_empty() {
+        for proof in changes.iter().flatten() {
+            let mut alone = Rehearsal::default();
+            drop(budget.lend(Box::pin(rehearse(proof, &mut alone, budget))).await);
+        }
+    }
+
+    let mut rehearsal = Rehearsal::of_batch(count);
     let mut findings = Vec::new();
     let mut previews = Vec::with_capacity(changes.len());
     for (index, (operation, proof)) in batch.operations.iter().zip(&changes).enumerate() {

@@ -13,7 +13,8 @@ use crate::api::rest::{Caller, Outcome, Reply, to_value};
 /// The operations are passed on unread, so that the caller gets the errors of `/v1/bulk`.
 pub(super) async fn bulk(caller: Caller, bulk: Bulk) -> Outcome<BulkResponse> {
     let Bulk { operations, continue_on_error, atomic, dry_run, force, purpose } = bulk;
-    let body = to_value(&BulkRequest { operations, continue_on_error, atomic, dry_run, force, purpose })?;
+    let projects = Vec::new();
+    let body = to_value(&BulkRequest { operations, continue_on_error, atomic, dry_run, force, projects, purpose })?;
     let request = Subrequest::new(RUN_BULK.declaration.method.http(), RUN_BULK.declaration.path).with_body(body);
     caller.send(request).await.map(Reply::unchanged)
 }

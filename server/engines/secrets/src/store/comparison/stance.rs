@@ -11,7 +11,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_kv::{Status, is_same};
 
-use super::{State, full_path, is_compared};
+use super::{Projects, State, full_path, is_compared};
 use crate::store::{Audience, Rehearsal, SecretStore, Usage, rows};
 
 /// Whether a write is judged. No secret is written without one.
@@ -30,6 +30,7 @@ pub struct Judge {
     pub(in crate::store) usage: OnceCell<Usage>,
     /// The new readers of copied values, by the path of their source.
     pub(in crate::store) audiences: RefCell<BTreeMap<String, Audience>>,
+    pub(super) projects: OnceCell<Rc<Projects>>,
     pub(in crate::store) is_rehearsed: Cell<bool>,
 }
 
@@ -149,8 +150,14 @@ impl Judge {
             may_list,
             usage: OnceCell::new(),
             audiences: RefCell::default(),
+            projects: OnceCell::new(),
             is_rehearsed: Cell::new(false),
         }))
+    }
+
+    /// Also finds the changes that would keep these projects from starting.
+    pub fn protect(&self, projects: &Rc<Projects>) {
+        self.projects.get_or_init(|| Rc::clone(projects));
     }
 
     /// The stance of one write.

@@ -185,7 +185,7 @@ impl Comparison<'_> {
     }
 
     /// The variables that the caller gives a value or removes.
-    fn sent(&self) -> BTreeSet<String> {
+    pub(super) fn sent(&self) -> BTreeSet<String> {
         if let Some(edited) = &self.intent.edited {
             return edited.clone();
         }

@@ -2,32 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use keyward_sdk::Error;
-use serde_json::Value;
-use zeroize::Zeroizing;
-
-use super::values::{ByName, Values};
-
-/// Passes the lines of `-override` to a nested `run`.
-pub const OVERRIDES_VARIABLE: &str = "KEYWARD_OVERRIDES";
-
-const EXPAND: &str = "the line `@expand=true` replaces it";
+use super::fault::{EXPAND, or_literal};
+use super::{ByName, Fault, Text, Variables};
+use crate::expand::{expand, has_required_reference, references};
 
 /// The values that a project's files give, and which variables are expanded.
 #[derive(Clone, Default)]
 pub struct Composition {
     /// From `NAME:=value`.
-    pub(super) values: ByName,
+    pub values: ByName,
     /// Whether the values of secrets are expanded too; `None` if the project does not say.
-    pub(super) expands_secrets: Option<bool>,
+    pub expands_secrets: Option<bool>,
     /// The variables that are never expanded.
-    pub(super) literal: BTreeSet<String>,
+    pub literal: BTreeSet<String>,
+}
+
+/// What a [`Composition`] has found.
+#[derive(Default)]
+pub struct Composed {
+    /// About texts that only look like references.
+    pub warnings: Vec<String>,
+    /// With one of these, the program must not start.
+    pub faults: Vec<Fault>,
 }
 
 impl Composition {
     /// Sets a variable for a `run` that the program starts.
     pub fn pass_on(&mut self, name: &str, value: &str) {
-        self.values.insert(name.to_owned(), Zeroizing::new(value.to_owned()));
+        self.values.insert(name.to_owned(), Text::new(value.to_owned()));
         self.literal.insert(name.to_owned());
     }
 
@@ -36,25 +38,28 @@ impl Composition {
         self.values.contains_key(name)
     }
 
-    pub(super) fn apply(&self, values: &mut Values) -> Result<(), Error> {
+    /// Completes the variables. `inherited` returns one that the program has without the project.
+    pub fn apply(&self, variables: &mut Variables, inherited: &dyn Fn(&str) -> Option<Text>) -> Composed {
+        let mut found = Composed::default();
         for (name, text) in &self.values {
-            values.set(name.clone(), &Value::from(text.as_str()), false)?;
+            found.faults.extend(variables.set(name.clone(), text.clone(), false));
         }
-        values.warnings = values.omissions();
-        for (name, text) in &values.variables {
-            values.warnings.extend(self.check_references(name, text, &values.variables)?);
+        for (name, text) in &variables.plain {
+            match self.check_references(name, text, &variables.plain) {
+                Ok(warning) => found.warnings.extend(warning),
+                Err(fault) => found.faults.push(fault),
+            }
         }
 
         // The author of a secret or of a repository must not be able to copy the user's token into a URL.
-        let inherited = |name: &str| {
-            if is_client_setting(name) {
-                return None;
+        let inherited = |name: &str| if is_client_setting(name) { None } else { inherited(name) };
+        match expand(&variables.plain, &|name| self.is_template(name), &inherited) {
+            Ok(expanded) => {
+                found.faults.extend(expanded.into_iter().filter_map(|(name, text)| variables.set(name, text, false)));
             }
-            std::env::var(name).ok().map(Zeroizing::new)
-        };
-        let expanded = keyward_dotenv::expand(&values.variables, &|name| self.is_template(name), &inherited)
-            .map_err(|error| Error::Invalid(format!("{error}; the line `@literal=NAME` keeps a value as it is")))?;
-        expanded.into_iter().try_for_each(|(name, text)| values.set(name, &Value::from(text.as_str()), false))
+            Err(errors) => found.faults.extend(errors.into_iter().map(Fault::Expansion)),
+        }
+        found
     }
 
     fn is_template(&self, name: &str) -> bool {
@@ -63,25 +68,22 @@ impl Composition {
 
     /// Refuses a reference to another variable, or a required one, that would stay text. Returns a warning for what only
     /// looks like a reference. Neither quotes the text, which may be a part of a password.
-    fn check_references(&self, name: &str, text: &str, variables: &ByName) -> Result<Option<String>, Error> {
+    fn check_references(&self, name: &str, text: &str, variables: &ByName) -> Result<Option<String>, Fault> {
         let is_template = self.is_template(name);
         if self.literal.contains(name) || (!is_template && self.expands_secrets.is_some()) {
             return Ok(None);
         }
 
-        let advice = |remedy: &str| format!("{remedy}, and the line `@literal={name}` keeps it as it is");
-        let refusal =
-            |remedy: &str| Error::Invalid(format!("a reference in {name} would stay text: {}", advice(remedy)));
-        let names_variable = keyward_dotenv::references(text).any(|other| variables.contains_key(other));
-        if !is_template && (names_variable || keyward_dotenv::has_required_reference(text)) {
-            return Err(refusal(EXPAND));
+        let names_variable = references(text).any(|other| variables.contains_key(other));
+        if !is_template && (names_variable || has_required_reference(text)) {
+            return Err(Fault::Unexpanded(name.to_owned()));
         }
         if shell_references(text).any(|other| variables.contains_key(other)) {
-            return Err(refusal("write it as ${NAME} to have it replaced"));
+            return Err(Fault::ShellReference(name.to_owned()));
         }
 
-        let may_be_reference = !is_template && keyward_dotenv::references(text).next().is_some();
-        Ok(may_be_reference.then(|| format!("warning: a reference in {name} stays text: {}", advice(EXPAND))))
+        let may_be_reference = !is_template && references(text).next().is_some();
+        Ok(may_be_reference.then(|| format!("warning: a reference in {name} stays text: {}", or_literal(EXPAND, name))))
     }
 }
 
@@ -97,6 +99,6 @@ fn shell_references(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Whether the variable may hold a client's credentials, or decide where it sends them.
-pub(super) fn is_client_setting(name: &str) -> bool {
+pub fn is_client_setting(name: &str) -> bool {
     ["KEYWARD_", "BAO_", "VAULT_"].iter().any(|prefix| name.starts_with(prefix))
 }
