@@ -322,3 +322,23 @@ fn only_members_that_were_added_are_disabled_and_never_the_caller() {
         assert_eq!(changes(&merge.plan(&shared).await), [""; 0]);
     });
 }
+
+#[test]
+fn nobody_gets_the_rights_of_a_name_by_logging_in_with_it() {
+    on_a_node(async |worker, _| {
+        let root = Caller::with_team(worker).await;
+        root.call("DELETE", "sys/people/ann", Value::Null).await;
+        root.post("sys/auth/corp", json!({ "type": "ldap" })).await;
+        let accessor = root.get("sys/auth").await["corp/"]["accessor"].take();
+        for name in ["ann", "ben"] {
+            root.post("identity/entity-alias", json!({ "name": name, "mount_accessor": accessor })).await;
+        }
+
+        let applied = root.apply(TEAM).await;
+        assert_eq!(changes(&applied), [""; 0]);
+        assert_eq!(applied["skipped"], json!(["`ann` was removed, and is given nothing"]));
+
+        let file = edited(&[("ann = {}", "ben = {}"), ("[\"ann\"]", "[\"ben\"]")]);
+        root.refused(&file, "line 2: `ben` is the name of an unmanaged person").await;
+    });
+}

@@ -399,18 +399,23 @@ impl Mount {
     }
 }
 
-/// All mounts by path.
+/// All mounts, by path and by id. Each CI machine has a mount, so there can be thousands.
 #[derive(Debug, Default)]
-pub struct MountTable(BTreeMap<String, Arc<Mount>>);
+pub struct MountTable(BTreeMap<String, Arc<Mount>>, BTreeMap<Id, Arc<Mount>>);
 
 impl MountTable {
+    fn new(by_path: BTreeMap<String, Arc<Mount>>) -> Self {
+        let by_id = by_path.values().map(|mount| (mount.id, Arc::clone(mount))).collect();
+        Self(by_path, by_id)
+    }
+
     /// Reads and decrypts all mounts.
     ///
     /// # Errors
     /// A row cannot be read or decrypted.
     pub fn load(keyring: &Keyring, reader: &Reader, app: &App) -> Result<Self, Refusal> {
         let rows = reader.children(Table::Mounts, &[], None, usize::MAX).map_err(storage)?;
-        Self::default().with_rows(keyring, app, &rows)
+        Self::with_rows(BTreeMap::new(), keyring, app, &rows)
     }
 
     /// Returns the table after reading the rows with these keys again.
@@ -432,12 +437,16 @@ impl MountTable {
         for key in keys {
             rows.extend(reader.row(Table::Mounts, key).map_err(storage)?);
         }
-        Self(unchanged).with_rows(keyring, app, &rows)
+        Self::with_rows(unchanged, keyring, app, &rows)
     }
 
-    fn with_rows(self, keyring: &Keyring, app: &App, rows: &[Row]) -> Result<Self, Refusal> {
+    fn with_rows(
+        mut out: BTreeMap<String, Arc<Mount>>,
+        keyring: &Keyring,
+        app: &App,
+        rows: &[Row],
+    ) -> Result<Self, Refusal> {
         let engines = app.state::<EngineTypes>();
-        let mut out = self.0;
         for row in rows {
             let mut mount = decode(open(keyring, Table::Mounts, row)?.body.expose())?;
             mount.engine = engines.get(&mount.kind);
@@ -451,14 +460,14 @@ impl MountTable {
             .entry(identity.path.clone())
             .or_insert_with(|| Arc::new(Mount { engine: engines.get(&identity.kind), ..identity }));
         Arc::make_mut(identity).all_rules |= began_with_all_rules;
-        Ok(Self(out))
+        Ok(Self::new(out))
     }
 
     /// The table as it would be if all rules covered every mount.
     #[must_use]
     pub fn with_all_rules(&self) -> Self {
         let covered = |mount: &Mount| Arc::new(Mount { all_rules: true, ..mount.clone() });
-        Self(self.0.iter().map(|(path, mount)| (path.clone(), covered(mount))).collect())
+        Self::new(self.0.iter().map(|(path, mount)| (path.clone(), covered(mount))).collect())
     }
 
     /// Returns the mount that serves `path`, and the remainder of the path. The mount path without its slash also
@@ -526,7 +535,7 @@ impl MountTable {
 
     /// The mount with this ID.
     pub fn by_id(&self, id: Id) -> Option<&Arc<Mount>> {
-        self.iter().find(|mount| mount.id == id)
+        self.1.get(&id)
     }
 
     /// All mounts, by path.
@@ -616,7 +625,7 @@ mod tests {
 
     fn table(paths: &[&str]) -> MountTable {
         let mounts = paths.iter().map(|path| Mount::new(path, "kv2"));
-        MountTable(mounts.map(|mount| (mount.path.clone(), Arc::new(mount))).collect())
+        MountTable::new(mounts.map(|mount| (mount.path.clone(), Arc::new(mount))).collect())
     }
 
     #[test]

@@ -99,7 +99,10 @@ pub(crate) async fn prepare_login(
             Ok(Some((mount, job.id)))
         }
         Method::Pod(pod) => {
-            let mount = connect_cluster(steps, machine).await?;
+            let mount = match connected_cluster(steps, machine).await? {
+                Some(mount) => mount,
+                None => connect_cluster(steps, machine).await?,
+            };
             members::check_free_login(steps.context.worker, &machine.name, &mount, pod.alias)?;
             pod.write_role(steps, &machine.name, &mount).await?;
             Ok(Some((mount, pod.alias.to_owned())))
@@ -218,6 +221,18 @@ impl<'a> Pod<'a> {
         });
         steps.create(&format!("{}role/{name}", mount.path), &role).await.map(drop)
     }
+}
+
+/// The auth method that has the issuer of a pod already. Several pods of a team file may name the same cluster.
+async fn connected_cluster(steps: &Steps<'_>, machine: &NewMachine) -> Result<Option<Arc<Mount>>, Refusal> {
+    let Some(issuer) = &machine.issuer else { return Ok(None) };
+    let Some(mount) = steps.method(&["kubernetes"], machine.mount.as_deref())? else { return Ok(None) };
+
+    let config = steps.get(&format!("{}config", mount.path)).await?;
+    let authority = config["data"]["kubernetes_ca_cert"].as_str().unwrap_or_default();
+    let is_same = config["data"]["kubernetes_host"] == *issuer
+        && machine.issuer_ca.as_deref().is_none_or(|given| given.trim() == authority.trim());
+    Ok(is_same.then_some(mount))
 }
 
 /// Finds or enables the auth method of a pod's cluster.

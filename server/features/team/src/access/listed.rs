@@ -24,8 +24,8 @@ use keyward_state::Draft;
 use tokio::task::coop::consume_budget;
 
 use super::rule::{self, Rule, Terms};
-pub(crate) use super::target::list_folders_of;
 use super::target::{self, Target};
+pub(crate) use super::target::{KnownResources, list_folders_of};
 use super::{RULES_PATH, offline, purposes, require_read, until, version};
 use crate::steps::{Steps, denied};
 
@@ -166,6 +166,7 @@ impl ListedEntry {
         steps: &Steps<'_>,
         holder: Id,
         stored: &[&StoredEntry],
+        resources: &mut KnownResources,
     ) -> Result<Option<EntryEdit>, Refusal> {
         let context = steps.context;
         let worker = context.worker;
@@ -176,7 +177,7 @@ impl ListedEntry {
 
         // An entry can be narrowed also after its mount or role has gone.
         let narrowing = self.narrowing(stored).filter(|edit| edit.after.as_ref() == Some(&self.terms));
-        let target = match Target::of(worker, &self.path, self.level) {
+        let target = match Target::among(worker, &self.path, self.level, resources) {
             Err(_) if narrowing.is_some() => return Ok(narrowing),
             other => other?,
         };

@@ -1,6 +1,7 @@
 //! The secret, folder or role of an entry, and the actions that a level means there.
 
-use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::resources::{Action, Resources};
+use keyward_model::Id;
 use keyward_model::secret_uri::{self, escaped};
 use tokio::task::yield_now;
 
@@ -53,8 +55,37 @@ pub(super) struct Target {
     pub(super) actions: Actions,
 }
 
+/// The resources of the mounts that were asked so far, each with whether it is stored.
+#[derive(Default)]
+pub(crate) struct KnownResources(HashMap<Id, HashMap<String, bool>>);
+
+impl KnownResources {
+    /// `None` if the mount has no such resource.
+    fn is_stored(&mut self, worker: &Worker, mount: Id, kind: &Resources, name: &str) -> Result<Option<bool>, Refusal> {
+        let all = match self.0.entry(mount) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let stored: BTreeSet<_> = (kind.standings)(worker, mount)?.into_iter().map(|(own, _)| own).collect();
+                let names = (kind.names)(worker, mount)?.into_iter();
+                place.insert(names.map(|own| (own.clone(), stored.contains(&own))).collect())
+            }
+        };
+        Ok(all.get(name).copied())
+    }
+}
+
 impl Target {
     pub(super) fn of(worker: &Worker, given: &str, level: Level) -> Result<Self, Refusal> {
+        Self::among(worker, given, level, &mut KnownResources::default())
+    }
+
+    /// Like [`Self::of`], for many entries. The resources of each mount are listed only once.
+    pub(super) fn among(
+        worker: &Worker,
+        given: &str,
+        level: Level,
+        known: &mut KnownResources,
+    ) -> Result<Self, Refusal> {
         let path = normalise(given);
         check_form(&path)?;
 
@@ -69,7 +100,10 @@ impl Target {
 
         let has_versions = mount.has_uris() && mount.scheme().ends_with("+kv2");
         let actions = match (mount.resources(), level) {
-            (Some(resources), _) => resource_actions(worker, &mount, resources, name, level)?,
+            (Some(resources), _) => {
+                let is_stored = known.is_stored(worker, mount.id, resources, name)?;
+                resource_actions(&mount, resources, name, is_stored, level)?
+            }
             (None, Level::Names) => NAMES,
             (None, Level::Read) => READ,
             (None, Level::Write) if has_versions => WRITE,
@@ -281,18 +315,17 @@ pub(super) fn level_of(actions: &[String]) -> Option<Level> {
 
 /// Only a resource that exists is accepted: other names, and the whole mount, can stand for routes without a role.
 fn resource_actions(
-    worker: &Worker,
     mount: &Mount,
     resources: &Resources,
     name: &str,
+    is_stored: Option<bool>,
     level: Level,
 ) -> Result<Actions, Refusal> {
     let noun = resources.noun;
-    if !(resources.names)(worker, mount.id)?.iter().any(|known| known == name) {
+    let Some(is_stored) = is_stored else {
         return Err(Refusal::malformed(format!("there is no {noun} `{name}`: name one as `{}NAME`", mount.path)));
-    }
+    };
 
-    let is_stored = (resources.standings)(worker, mount.id)?.iter().any(|(known, _)| known == name);
     match level {
         Level::Use if resources.leased_folder.is_some() && !is_stored => Ok(LEASE),
         Level::Use => Ok(USE),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyward_api::team::Level;
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
-use keyward_core::identity::subjects::records::{Entity, GroupKind};
+use keyward_core::identity::subjects::records::{Alias, Entity, GroupKind};
 use keyward_core::pipeline::names::{self, Directory, Kind, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
@@ -128,13 +128,23 @@ impl Roster {
         self.directory.groups.get(&id).is_some_and(|group| group.kind == GroupKind::Internal)
     }
 
-    /// Those whom a name can mean. Somebody who has only logged in cannot make the name of a member or group ambiguous.
+    /// Whether this is somebody who has only logged in at a provider, where they may have chosen their name.
+    fn is_named_by_provider(&self, known: &Known) -> bool {
+        let Some(member) = self.directory.members.get(&known.id) else { return false };
+        !known.is_managed && member.entity.name != known.party.name && member.aliases.iter().any(Alias::is_at_provider)
+    }
+
+    /// Those whom a name can mean. Somebody who has only logged in cannot make the name of a member or group ambiguous,
+    /// nor take that of a member who was removed or renamed.
     pub(super) fn named(&self, name: &str, kind: Option<Kind>) -> Vec<&Known> {
         let mut found: Vec<_> = match name.strip_prefix("id:").and_then(Id::from_uuid) {
             Some(id) => self.get(id).into_iter().collect(),
             None => self.by_name.get(&name.to_lowercase()).into_iter().flatten().map(|at| &self.parties[*at]).collect(),
         };
         found.retain(|known| kind.is_none_or(|kind| known.party.kind == kind));
+        if let Some(former) = self.once_named(name) {
+            found.retain(|known| known.id == former || !self.is_named_by_provider(known));
+        }
 
         let is_chosen = |known: &&Known| known.is_managed || known.party.kind == Kind::Group;
         if found.iter().any(is_chosen) {

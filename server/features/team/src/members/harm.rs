@@ -13,6 +13,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::text::quoted;
 use keyward_model::{Id, Timestamp};
 use keyward_usage::{DEPENDENCE_DAYS, Subjects};
+use tokio::task::coop::consume_budget;
 
 use super::rights::find_entity;
 
@@ -53,6 +54,7 @@ pub(crate) async fn of_some_settings(
     let worker = context.worker;
     let mut places = HashMap::new();
     for (at, party) in parties.iter().enumerate() {
+        consume_budget().await;
         let Some(id) = party.id else { continue };
         places.extend(find_entity(worker, id)?.merged.into_iter().chain([id]).map(|own| (own, at)));
     }
@@ -97,6 +99,7 @@ pub(crate) async fn recent_reads<'a>(context: &Context<'_>, parties: &'a [Party]
     let worker = context.worker;
     let mut places = HashMap::new();
     for (at, party) in parties.iter().enumerate() {
+        consume_budget().await;
         if party.kind == Kind::Machine && !party.disabled && !worker.blocks(party.id.as_slice(), Timestamp::MAX)? {
             places.extend(party.logins.iter().map(|login| (login.name(), at)));
         }
@@ -112,7 +115,7 @@ pub(crate) async fn recent_reads<'a>(context: &Context<'_>, parties: &'a [Party]
             let path = secret.name.as_ref().map(|name| [name.mount_path(), name.path()].concat());
             paths.entry(*at).or_default().extend(path);
         }
-        tokio::task::coop::consume_budget().await;
+        consume_budget().await;
     }
 
     let gap = counted.coverage.unanswered().map(|cause| {

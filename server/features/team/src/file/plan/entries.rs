@@ -13,7 +13,7 @@ use keyward_model::text::quoted;
 use tokio::task::coop::consume_budget;
 
 use super::{Action, Change, Gain, Holder, Planner};
-use crate::access::listed::{EntryEdit, list_folders_of};
+use crate::access::listed::{EntryEdit, KnownResources, list_folders_of};
 use crate::file::roster::entry_key;
 use crate::file::text::{TeamFile, at_line, on_line};
 
@@ -28,6 +28,7 @@ impl Planner<'_, '_> {
         let paths = file.access.iter().flat_map(|(_, entries)| entries).map(|line| line.value.path.as_str());
         list_folders_of(self.steps, &Vec::from_iter(paths.filter(|path| !known.contains(path)))).await?;
 
+        let mut resources = KnownResources::default();
         let mut seen = HashSet::new();
         for (name, entries) in &file.access {
             let Some(holder) = self.holder(name)? else { continue };
@@ -47,7 +48,7 @@ impl Planner<'_, '_> {
                 } else if holder.is_ended {
                     entry.narrowing(same)
                 } else {
-                    entry.edit(self.steps, holder.id, same).await.map_err(on_line(line.number))?
+                    entry.edit(self.steps, holder.id, same, &mut resources).await.map_err(on_line(line.number))?
                 };
 
                 let Some(edit) = edit else { continue };

@@ -30,11 +30,13 @@ enum Declared<'p> {
 
 impl<'p> Planner<'p, '_> {
     pub(super) async fn members(&mut self, file: &TeamFile, address: Option<&str>) -> Result<(), Refusal> {
+        let usual = self.steps.method(&["oidc", "ldap"], None).ok().flatten();
+        let provider = usual.as_deref().map(auth_mount_name);
         let mut logins = HashSet::new();
         for line in &file.people {
             consume_budget().await;
             match self.declare(line.number, &line.value.name, Kind::Person)? {
-                Declared::New => self.add_person(line, &mut logins).await.map_err(on_line(line.number))?,
+                Declared::New => self.add_person(line, provider, &mut logins).await.map_err(on_line(line.number))?,
                 Declared::Existing(known) => self.compare_person(line, known)?,
                 Declared::Skipped => {}
             }
@@ -136,14 +138,20 @@ impl<'p> Planner<'p, '_> {
         Ok(())
     }
 
-    async fn add_person(&mut self, line: &Line<NewPerson>, logins: &mut HashSet<String>) -> Result<(), Refusal> {
+    /// `provider` is the only auth method for single sign-on, which saves a search of all mounts for each person.
+    async fn add_person(
+        &mut self,
+        line: &Line<NewPerson>,
+        provider: Option<&str>,
+        logins: &mut HashSet<String>,
+    ) -> Result<(), Refusal> {
         let person = &line.value;
         let name = &person.name;
         let holder = self.add_name(name, Kind::Person).await?;
 
         let mut text = format!("add the person `{name}`");
         if let Some(address) = &person.sso {
-            let login = ProviderLogin::at(self.steps, address, person.mount.as_deref())?;
+            let login = ProviderLogin::at(self.steps, address, person.mount.as_deref().or(provider))?;
             if self.is_in_use(address).await? {
                 sso::check_free(self.steps, name, &login.mount, address)?;
             }
@@ -159,9 +167,15 @@ impl<'p> Planner<'p, '_> {
         Ok(())
     }
 
-    /// A file without `sso` says nothing about the login, so that a person can be moved by hand.
+    /// A file without `sso` says nothing about the login of a member, so that they can be moved by hand. Anybody else
+    /// must have a password: a stranger may have logged in under the name of a newcomer.
     fn compare_person(&mut self, line: &Line<NewPerson>, known: &Known) -> Result<(), Refusal> {
-        let Some(address) = &line.value.sso else { return Ok(()) };
+        let Some(address) = &line.value.sso else {
+            if !known.is_managed && known.party.logins.iter().all(|login| login.mount.type_name() != "userpass") {
+                self.refuse_taken_name(line.number, known);
+            }
+            return Ok(());
+        };
         let aliases = self.roster.directory.members.get(&known.id).map(|it| it.aliases.as_slice()).unwrap_or_default();
         if ProviderLogin::find(self.worker, &known.party, address, &|_| true)?.is_some() {
             return Ok(());
@@ -178,6 +192,16 @@ impl<'p> Planner<'p, '_> {
             self.plan.refusals.push(message);
         }
         Ok(())
+    }
+
+    fn refuse_taken_name(&mut self, line: usize, known: &Known) {
+        let text = format!(
+            "`{}` is the name of an unmanaged {} who logs in another way: choose another name, or delete this line if \
+             that one is meant",
+            known.party.name,
+            known.party.kind.name()
+        );
+        self.plan.refusals.push(at_line(line, text));
     }
 
     async fn add_machine(
@@ -228,11 +252,16 @@ impl<'p> Planner<'p, '_> {
         let name = &known.party.name;
         let anew = format!("correct the file, or run `keyward machine remove {}` and add it by hand", quoted(name));
         let stored = settings::of(self.worker, &known.party)?;
+        if stored.is_none() && !known.is_managed {
+            self.refuse_taken_name(line.number, known);
+            return Ok(());
+        }
+
         let is_at =
             |path: &str| known.party.logins.iter().any(|it| auth_mount_name(&it.mount) == path.trim_matches('/'));
         let is_same = settings::is_same_caller(stored.as_ref().unwrap_or(&NewMachine::default()), wanted)
             && wanted.mount.as_deref().is_none_or(is_at);
-        if !is_same && stored.is_none() && known.is_managed {
+        if !is_same && stored.is_none() {
             self.plan.skipped.insert(at_line(line.number, format!("`{name}` has lost its role: {anew}")));
             return Ok(());
         }
