@@ -55,7 +55,7 @@ pub(crate) fn has_required_reference(text: &str) -> bool {
 ///
 /// # Errors
 /// Names the variables that cannot be expanded.
-pub(crate) fn expand(
+pub fn expand(
     variables: &BTreeMap<String, Text>,
     is_template: &dyn Fn(&str) -> bool,
     inherited: &dyn Fn(&str) -> Option<Text>,

@@ -16,7 +16,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-pub use expand::{ExpandError, needed_references, references};
+pub use expand::{ExpandError, expand, needed_references, references};
 pub use read::parse;
 pub use syntax::Syntax;
 pub use write::{WriteError, assignment};

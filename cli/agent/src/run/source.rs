@@ -30,6 +30,9 @@ const RENEWAL_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The time after which a copy that could not be stored is tried again.
 const RENEWAL_RETRY: Duration = Duration::from_secs(60);
 
+/// A secret, and the result of reading it.
+type Fetched = (Reference, Result<fetch::Value, Error>);
+
 /// A failure to read again what the program has.
 pub(super) enum Failure {
     /// All values stay.
@@ -259,7 +262,7 @@ impl Source {
     }
 
     /// At the start, a usable copy ends the wait for a server that is down.
-    fn fetch(&self, wanted: &Wanted, is_start: bool) -> Result<Vec<(Reference, Result<fetch::Value, Error>)>, Error> {
+    fn fetch(&self, wanted: &Wanted, is_start: bool) -> Result<Vec<Fetched>, Error> {
         if !is_start || !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
             return Ok(fetch::all(&self.reader, self.purpose.as_deref(), wanted));
         }

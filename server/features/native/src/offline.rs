@@ -69,7 +69,7 @@ async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if given.copies.len() > OFFLINE_COPIES_MAX {
         return Err(Refusal::malformed(format!("a report has at most {OFFLINE_COPIES_MAX} copies")));
     }
-    let starts = given.starts.map(checked).transpose()?;
+    let starts = given.starts.as_ref().map(checked).transpose()?;
 
     let mut decided = Vec::new();
     for copy in &given.copies {
@@ -96,10 +96,10 @@ async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.write_with_response(store, |()| respond(&REPORT_OFFLINE_COPIES, &permits)).await
 }
 
-fn checked(starts: Starts) -> Result<Starts, Refusal> {
+fn checked(starts: &Starts) -> Result<Starts, Refusal> {
     let last = Timestamp::parse_rfc3339(&starts.last).filter(|_| starts.count > 0);
     let last = last.ok_or_else(|| Refusal::malformed("`starts` needs a `count` above 0, and `last` as a time"))?;
-    Ok(Starts { last: last.rfc3339_seconds(), ..starts })
+    Ok(Starts { last: last.rfc3339_seconds(), ..*starts })
 }
 
 /// `None` if the copy is not permitted, which says nothing about whether its secret exists.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use keyward_api::Nullable;
+use keyward_api::outcome::Accepted;
 use keyward_api::routes::secrets::ADD_VERSION;
 use keyward_api::secret_changes::AddVersionRequest;
 use keyward_api::secrets::AddedVersion;
@@ -457,6 +458,7 @@ impl Plan {
                     status: "PENDING".to_owned(),
                     expected_version: self.cas.into(),
                     expires_at: Nullable::Absent,
+                    force: Accepted::NONE,
                 };
                 let call = Call::exact(&ADD_VERSION, [&self.place.required_id(context).await?], &request)?;
                 let added: AddedVersion = context.decode(with_ticket(context, call)?).await?;

@@ -21,7 +21,7 @@ use super::{NewKey, Rotate, replace_keys};
 use crate::migration::source::unless_absent;
 use crate::store::external::read_internally;
 use crate::store::variables::Edit;
-use crate::store::{Fetched, SecretStore, leaked};
+use crate::store::{Fetched, SecretStore, Stance, leaked};
 
 /// The old and the new value of a secret, which only the store can open.
 #[derive(Debug)]
@@ -183,7 +183,7 @@ impl SecretStore {
 
         // The check-and-set lets at most one attempt take effect.
         let write = authorization.reauthorize(Change::write(value, Some(i64::try_from(after).unwrap_or(i64::MAX))))?;
-        let refusal = match Self::send(&write).await.map(|sent| sent.version) {
+        let refusal = match Self::send(&write, &Stance::Unjudged).await.map(|sent| sent.answer.version) {
             Ok(Some(number)) => return Ok(Written::Version(number)),
             Ok(None) => Fault::Unconfirmed("its response has no version").into(),
             Err(Refusal::Store(fault)) if matches!(*fault, Fault::CasMismatch | Fault::Unconfirmed(_)) => {
