@@ -132,6 +132,47 @@ fn each_verb_keeps_what_the_lines_of_the_project_need() {
 }
 
 #[test]
+fn put_and_patch_leave_the_project_able_to_start() {
+    let home = shop();
+    for line in ["kv put secret/dev/shop A=a B=b URL=${B}", "kv patch secret/dev/shop URL=${B}"] {
+        assert!(breaks(&home, line).contains("`@expand=true`"), "{line}");
+    }
+    assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b"}));
+
+    home.out("kv patch -force=breaks secret/dev/shop URL=${B}");
+    home.out("kv put secret/dev/shop A=a B=b URL=repaired");
+    assert_eq!(home.out("run -- printenv URL"), "repaired\n");
+}
+
+#[test]
+fn a_shared_secret_is_checked_in_every_environment_or_names_the_others() {
+    let home = shop();
+    home.out("kv put secret/common HOST=h PORT=1");
+    home.write("keyward.prod.env", "URL:=https://${HOST}\n");
+
+    home.write("keyward.env", "@environments=dev test qa preview staging prod\n*=secret/common\n");
+    assert!(breaks(&home, "unset -secret=secret/common HOST").contains("in `prod`"));
+
+    let many: Vec<_> = (1..=16).map(|number| format!("e{number}")).collect();
+    home.write("keyward.env", &format!("@environments={} prod\n*=secret/common\n", many.join(" ")));
+    let warning = home.run("set -secret=secret/common PORT=2").expect(0).err;
+    assert!(warning.contains("check that `run` still starts in prod\n"), "{warning}");
+}
+
+#[test]
+fn one_variable_does_not_start_a_deleted_production_anew() {
+    let home = shop();
+    home.out("kv put secret/prod/shop A=1 B=2");
+    home.out("environments delete prod");
+
+    let refusal = home.run("set -environment=prod RELEASE=42").expect(1).err;
+    assert!(refusal.contains("`keyward environments restore secret/prod/shop`"), "{refusal}");
+    home.write("all.env", "A=3\nB=4\n");
+    home.out("set -environment=prod @all.env");
+    assert_eq!(data(&home, "prod/shop"), json!({"A": "3", "B": "4"}));
+}
+
+#[test]
 fn an_inherited_name_and_a_repair_are_not_refused() {
     let home = shop();
     home.out("set -force=breaks FIRST=${A} SECOND=${B}");

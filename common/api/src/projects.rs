@@ -9,9 +9,9 @@ use serde_with::skip_serializing_none;
 use crate::Hidden;
 
 /// The projects of one request. Each environment counts as one.
-pub const PROJECTS_MAX: usize = 4;
-/// The operations of a request that has projects.
-pub const PROJECT_OPERATIONS_MAX: usize = 16;
+pub const PROJECTS_MAX: usize = 16;
+/// Its projects times its operations, since each pair is one trial start.
+pub const PROJECT_CHECKS_MAX: usize = 64;
 /// The secrets of one project, each of which the server opens.
 const PROJECT_SECRETS_MAX: usize = 64;
 /// Its mappings with `*`, each of which takes a whole secret.

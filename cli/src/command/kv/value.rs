@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use keyward_api::bulk_operations::BulkSet;
 use keyward_api::kv::{SecretVersion, WriteOptions};
 use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::projects::ProjectLines;
 use keyward_api::variables::BulkEdit;
 use keyward_api::{Nullable, SecretData, SecretJson};
 use keyward_sdk::kv::{self, SecretPath};
@@ -16,6 +17,7 @@ use crate::shared::confirm::Force;
 use crate::shared::kv::get::{Get, print, print_variable};
 use crate::shared::kv::given::{failed_pipe, nothing_to_patch, options, patch_on_server, values};
 use crate::shared::kv::{Name, absent, fallback, operation, outcome, previous, update};
+use crate::shared::project::lines;
 use crate::terminal::{input, vault_words};
 
 /// A new version.
@@ -77,8 +79,9 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     if !is_stated {
         own.extend(dropped_in_vault(session, &client.plain(), &location, &given.members));
     }
-    let preview = || Ok(findings_of_put(&client.plain(), &location, &given.members, arguments.cas));
-    arguments.force.confirm_with(own, preview)?;
+    confirm(session, &location, &arguments.force, own, |projects| {
+        Ok(findings_of_put(&client.plain(), &location, projects, &given.members, arguments.cas))
+    })?;
 
     let client = if is_stated { previous::with_stated_version(&client) } else { client };
     let data = SecretData::new(given.members);
@@ -90,12 +93,40 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     written(session, &location, &response.body)
 }
 
+/// Settles the command's `own` findings. Vault's paths take no project, so in one that maps the secret, the dry run in
+/// `preview` also asks whether it will still start.
+fn confirm(
+    session: &mut Session,
+    secret: &SecretPath,
+    force: &Force,
+    mut own: Vec<Finding>,
+    preview: impl FnOnce(&[ProjectLines]) -> Result<Vec<Finding>, CliError>,
+) -> Result<(), CliError> {
+    let projects = lines::using(session, &[secret.name()]);
+    if projects.is_empty() {
+        return force.confirm_with(own, || preview(&[]));
+    }
+
+    let found = preview(&projects)?;
+    if found.iter().any(|finding| finding.kind == HarmKind::Breaks) {
+        own.extend(found);
+        return force.confirm(own);
+    }
+    force.confirm_with(own, || Ok(found))
+}
+
 /// The server's findings, from the dry run of the write. If that fails, the write itself is still judged.
-fn findings_of_put(client: &Client, secret: &SecretPath, data: &Map<String, Value>, cas: Option<u64>) -> Vec<Finding> {
+fn findings_of_put(
+    client: &Client,
+    secret: &SecretPath,
+    projects: &[ProjectLines],
+    data: &Map<String, Value>,
+    cas: Option<u64>,
+) -> Vec<Finding> {
     let value = SecretJson::of(&Value::Object(data.clone()));
     let write =
         operation::uri(client, secret).map(|uri| BulkSet { uri, value, expected_version: Nullable::Present(cas) });
-    operation::findings(client, write).unwrap_or_default()
+    operation::findings_with(client, projects, write).unwrap_or_default()
 }
 
 /// The keys that a write would drop in Vault or OpenBao, which make no check of their own.
@@ -141,7 +172,9 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
 
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));
-    arguments.force.confirm_with(own, || findings_of_patch(&client.plain(), &location, &changes))?;
+    confirm(session, &location, &arguments.force, own, |projects| {
+        findings_of_patch(&client.plain(), &location, projects, &changes)
+    })?;
 
     let merge = || {
         let write = |client: &Client| read_then_write(client, &location, changes.clone(), arguments.cas);
@@ -171,10 +204,12 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
 fn findings_of_patch(
     client: &Client,
     secret: &SecretPath,
+    projects: &[ProjectLines],
     patch: &Map<String, Value>,
 ) -> Result<Vec<Finding>, CliError> {
     let changes = patch.iter().map(|(key, value)| (key.clone(), (!value.is_null()).then(|| value.clone()))).collect();
-    operation::findings(client, [BulkEdit { uri: operation::name(client, secret)?, ..update::to_edit(&changes) }])
+    let edit = BulkEdit { uri: operation::name(client, secret)?, ..update::to_edit(&changes) };
+    operation::findings_with(client, projects, [edit])
 }
 
 fn read_then_write(

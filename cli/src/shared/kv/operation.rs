@@ -90,12 +90,29 @@ pub(crate) fn findings(
     client: &Client,
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
 ) -> Result<Vec<Finding>, CliError> {
-    Ok(preview(client, operations)?.into_iter().flatten().flatten().collect())
+    findings_with(client, &[], operations)
+}
+
+/// The same, with the harm to these `projects`.
+pub(crate) fn findings_with(
+    client: &Client,
+    projects: &[ProjectLines],
+    operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+) -> Result<Vec<Finding>, CliError> {
+    Ok(preview_with(client, projects, operations)?.into_iter().flatten().flatten().collect())
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
 pub(crate) fn preview(
     client: &Client,
+    operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+) -> Result<Vec<Option<Vec<Finding>>>, CliError> {
+    preview_with(client, &[], operations)
+}
+
+fn preview_with(
+    client: &Client,
+    projects: &[ProjectLines],
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
 ) -> Result<Vec<Option<Vec<Finding>>>, CliError> {
     let mut operations = operations.into_iter().peekable();
@@ -104,7 +121,7 @@ pub(crate) fn preview(
     let mut previews = Vec::new();
     while operations.peek().is_some() {
         let batch = BulkRequest::of(operations.by_ref().take(BATCH));
-        let request = BulkRequest { dry_run: true, continue_on_error: true, ..batch };
+        let request = BulkRequest { dry_run: true, continue_on_error: true, projects: projects.to_vec(), ..batch };
         let results = match has_dry_run.then(|| client.call(&RUN_BULK.with(&request))) {
             // The change itself may take another route, on which it is still judged.
             None | Some(Err(Error::Refused(Refusal { status: 400 | 403 | 413, .. }))) => Vec::new(),

@@ -233,7 +233,7 @@ fn print_policy(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Resu
 }
 
 /// The projects that must still start after these edits. A move also changes its source.
-fn projects_of(session: &Session, edits: &[(SecretPath, BulkEdit)]) -> Vec<ProjectLines> {
+fn projects_of(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Vec<ProjectLines> {
     let variables = edits.iter().flat_map(|(_, edit)| edit.variables.values());
     let sources = variables.filter_map(|variable| variable.move_from.as_ref()?.uri.clone());
     let secrets: Vec<_> = edits.iter().map(|(secret, _)| secret.name()).chain(sources).collect();

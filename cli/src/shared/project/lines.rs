@@ -3,18 +3,36 @@
 use keyward_agent::run::{Mapping, Project, without_overridden};
 use keyward_api::Hidden;
 use keyward_api::applications::Pattern;
-use keyward_api::projects::{PROJECT_OPERATIONS_MAX, PROJECTS_MAX, ProjectLines, ProjectMapping};
+use keyward_api::projects::{PROJECT_CHECKS_MAX, PROJECTS_MAX, ProjectLines, ProjectMapping};
+use keyward_model::text::printable;
 
 use super::{Files, nearest};
 use crate::session::Session;
 
 /// The project of this folder in the environments that map one of these secrets, without the personal file. Files that
 /// cannot be read give none: no program starts from them, whatever the secrets hold.
-pub(crate) fn using(session: &Session, secrets: &[String]) -> Vec<ProjectLines> {
-    if session.output.has_vault_words() || session.global.is_dry_run() || secrets.len() > PROJECT_OPERATIONS_MAX {
+pub(crate) fn using(session: &mut Session, secrets: &[String]) -> Vec<ProjectLines> {
+    if session.output.has_vault_words() || session.global.is_dry_run() {
         return Vec::new();
     }
-    nearest().and_then(|files| in_files(session, files, secrets)).unwrap_or_default()
+    let all = nearest().and_then(|files| in_files(session, files, secrets)).unwrap_or_default();
+
+    let room = PROJECTS_MAX.min(PROJECT_CHECKS_MAX / secrets.len().max(1));
+    let mut sent = Vec::new();
+    let mut unchecked = Vec::new();
+    for lines in all {
+        if sent.len() < room && lines.is_within_limits() {
+            sent.push(lines);
+        } else {
+            unchecked.push(lines.environment.unwrap_or_else(|| "this project".to_owned()));
+        }
+    }
+
+    if !unchecked.is_empty() {
+        let names = printable(&unchecked.join(", "));
+        session.output.hint(&format!("warning: too much is mapped to check that `run` still starts in {names}"));
+    }
+    sent
 }
 
 fn in_files(session: &Session, mut files: Files, secrets: &[String]) -> Option<Vec<ProjectLines>> {
@@ -46,7 +64,7 @@ fn in_files(session: &Session, mut files: Files, secrets: &[String]) -> Option<V
         let mapped = lines.secrets();
         secrets.iter().any(|secret| mapped.contains(secret.as_str()))
     };
-    Some(projects.filter(|lines| is_affected(lines) && lines.is_within_limits()).take(PROJECTS_MAX).collect())
+    Some(projects.filter(is_affected).collect())
 }
 
 fn lines_of(project: Project) -> ProjectLines {

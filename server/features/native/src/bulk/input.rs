@@ -4,7 +4,7 @@ pub(super) mod edit;
 
 use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest, BulkSet};
 use keyward_api::outcome::Accepted;
-use keyward_api::projects::{PROJECT_OPERATIONS_MAX, PROJECTS_MAX, ProjectLines};
+use keyward_api::projects::{PROJECT_CHECKS_MAX, PROJECTS_MAX, ProjectLines};
 use keyward_api::rotations::StartRequest;
 use keyward_api::variables::BulkErase;
 use keyward_api::{Null, Nullable, SecretJson};
@@ -128,10 +128,10 @@ impl Batch {
         }
 
         if projects.len() > PROJECTS_MAX || !projects.iter().all(ProjectLines::is_within_limits) {
-            return Err(invalid("there are at most 4 `projects`, each with 64 secrets and 16 mappings without a key"));
+            return Err(invalid("there are at most 16 `projects`, each with 64 secrets and 16 mappings without a key"));
         }
-        if !projects.is_empty() && unread.len() > PROJECT_OPERATIONS_MAX {
-            return Err(invalid("with `projects`, a batch has at most 16 operations"));
+        if projects.len() * unread.len() > PROJECT_CHECKS_MAX {
+            return Err(invalid("the number of `projects` times that of the operations is at most 64"));
         }
 
         let list: Vec<_> = body.and_then(|body| body.get("operations")).into_iter().flat_map(Raw::elements).collect();
