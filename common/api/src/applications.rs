@@ -141,9 +141,17 @@ pub fn stage(name: &str) -> Option<usize> {
 }
 
 /// Whether the path `to` is in a later stage than the path `from`, as staging is after dev. No stage follows production.
+///
+/// A usual name need not be an environment, as in `secret/prd/load-test` or `secret/dev-portal/admin`. So it counts only
+/// if both paths have it at the same position, and if `to` repeats whatever follows it in its part.
 pub fn is_later_stage(from: &str, to: &str) -> bool {
-    let [from, to] = [from, to].map(|path| Pattern::of_usual(path).and_then(|(_, environment)| stage(environment)));
-    from.is_some() && from < to && from < stage("prod")
+    let (Some(from), Some(to)) = (Pattern::of_usual(from), Pattern::of_usual(to)) else { return false };
+    // A stage may have a mount of its own.
+    let positions = [from.0.before, to.0.before].map(|before| before.split_once('/').map(|(_, rest)| rest));
+    let ends = [from.1, to.1].map(|name| name.split_once(['-', '_', '.']).map(|(_, end)| end));
+
+    let corresponds = positions[0] == positions[1] && (ends[0].is_none() || ends[0] == ends[1]);
+    corresponds && stage(from.1) < stage(to.1) && stage(from.1) < stage("prod")
 }
 
 #[cfg(test)]
@@ -166,6 +174,25 @@ mod tests {
             ("s/blue/a s/green/a", &["s/blue/a", "s/green/a"]),
         ] {
             assert_eq!(grouped(paths, ""), expected, "{paths}");
+        }
+    }
+
+    #[test]
+    fn a_stage_is_later_only_at_the_same_position() {
+        for (from, to, expected) in [
+            ("secret/dev/shop", "secret/staging/shop", true),
+            ("secret/staging/shop", "vault/prod-eu/shop", true),
+            ("secret/shop-dev", "secret/shop-prod", true),
+            ("secret/dev-eu/shop", "secret/prod-eu/shop", true),
+            ("kv-dev/shop", "kv-prod/shop", true),
+            ("secret/staging/shop", "secret/dev/shop", false),
+            ("secret/prod/shop", "secret/live/shop", false),
+            ("secret/prod-eu/test", "secret/staging/test", false),
+            ("secret/prd/load-test", "secret/staging/load-test", false),
+            ("secret/dev-portal/admin", "secret/staging/admin", false),
+            ("secret/ops/local", "secret/dev/ops", false),
+        ] {
+            assert_eq!(is_later_stage(from, to), expected, "{from} to {to}");
         }
     }
 
