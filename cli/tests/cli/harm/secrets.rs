@@ -301,6 +301,32 @@ fn no_move_lifts_a_denial() {
 }
 
 #[test]
+fn a_moved_mount_gets_no_new_readers() {
+    let prepare = |mount: &str, access: &str| {
+        format!(
+            "for path in {mount} {mount}-trial {mount}-open; do keyward secrets enable -path=$path kv-v2; done
+            keyward kv put {mount}/pay PASSWORD=right-4Rk9; {access}; keyward secrets disable {mount}-open"
+        )
+    };
+    check_at_home(&[
+        Case {
+            prepare: &prepare("one", "keyward people add ann; keyward access allow ann read one-open/"),
+            harmful: "keyward secrets move one one-open",
+            refusal: "entries for one-open/ would give the secrets of one/ to new readers",
+            state: "keyward kv list one",
+            harmless: "keyward secrets move one-trial one-new",
+        },
+        Case {
+            prepare: &prepare("two", r#"echo 'path "two-open/*" { policy = "read" }' | keyward policy write open -"#),
+            harmful: "keyward secrets move two two-open",
+            refusal: "the ACL policy `open`",
+            state: "keyward kv list two",
+            harmless: "keyward secrets move two-trial two-new",
+        },
+    ]);
+}
+
+#[test]
 fn a_mount_that_is_in_use_or_protected_stays() {
     check_at_home(&[
         Case {

@@ -2,6 +2,7 @@
 //!
 //! A move is therefore refused if a document of rules denies something at the old path that it does not deny at the new
 //! one. ACL denials and access entries that name only the old path are harm, of which Vault's clients are warned.
+//! Access that already names the new path opens the mount's secrets to new readers.
 
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_cedar::{Action, Compiled};
@@ -9,6 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_core::tables::Tables;
 use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
 use keyward_model::text::listed;
 use keyward_policy::Capabilities;
 
@@ -19,8 +21,7 @@ use keyward_policy::Capabilities;
 pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec<Finding>, Refusal> {
     let from = mount.path.as_str();
     let mut lapsing = Vec::new();
-    let [old, new] =
-        [from, to].map(|it| format!("{}://{}", mount.scheme(), it.trim_end_matches('/').replace('/', "%2F")));
+    let [old, new] = [from, to].map(|path| uri_at(mount, path));
     for (name, document) in &tables.rules.documents {
         let Some(rules) = &document.rules else { continue };
         let mut lost = denials(rules, &old);
@@ -55,6 +56,42 @@ pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec
     Ok(findings)
 }
 
+/// The harm of entries and ACL policies that let somebody read below `to`, and not below the mount's present path.
+pub(super) fn new_readers(tables: &Tables, mount: &Mount, to: &str) -> Vec<Finding> {
+    // Taking a move back gives the secrets to their former readers.
+    if mount.moves.last().is_some_and(|moved| moved.from == to) {
+        return Vec::new();
+    }
+
+    let from = mount.path.as_str();
+    let exposure = |access: &str| {
+        Finding::new(HarmKind::Exposes, format!("{access} for {to} would give the secrets of {from} to new readers"))
+    };
+    let mut findings = Vec::new();
+
+    let [old, new] = [from, to].map(|path| reading_entries(tables, &uri_at(mount, path)));
+    if new.iter().any(|(holder, path)| !old.iter().any(|it| it.0 == *holder && path.starts_with(&it.1))) {
+        let remedy = format!("choose another path, or first remove those of `keyward access list -path={to}`");
+        findings.push(exposure("entries").remedy(remedy));
+    }
+
+    let mut names = Vec::new();
+    for (name, policy) in tables.policies.iter() {
+        let reads = |path: &str| {
+            policy.rules.iter().any(|rule| rule.capabilities.contains(Capabilities::READ) && reaches(&rule.path, path))
+        };
+        if reads(to) && !reads(from) {
+            names.push(name.to_string());
+        }
+    }
+    if !names.is_empty() {
+        names.sort_unstable();
+        let remedy = format!("choose another path, or first change the ACL policy {}", listed(names));
+        findings.push(exposure("ACL policies").remedy(remedy));
+    }
+    findings
+}
+
 /// The harm to ACL denials if the secrets of a KV version 1 mount get their paths of version 2.
 pub(super) fn check_upgrade(tables: &Tables, mount: &Mount) -> Option<Finding> {
     let from = mount.path.as_str();
@@ -81,6 +118,26 @@ fn lapsing_policies(tables: &Tables, from: &str, to: &str) -> Vec<String> {
     }
     names.sort_unstable();
     names
+}
+
+/// The URI that the mount has at `path`, without a slash at its end.
+fn uri_at(mount: &Mount, path: &str) -> String {
+    format!("{}://{}", mount.scheme(), path.trim_end_matches('/').replace('/', "%2F"))
+}
+
+/// The holder of each entry that gives values below a mount's URI, and its path there, with a slash at each end.
+fn reading_entries(tables: &Tables, mount_uri: &str) -> Vec<(Id, String)> {
+    let entries = tables.rules.documents.iter().filter(|(name, _)| name.starts_with(ENTRY_PREFIX));
+    let mut found = Vec::new();
+    for rules in entries.filter_map(|(_, document)| document.rules.as_ref()) {
+        let Some(holder) = rules.principal_id() else { continue };
+        for named in rules.named_resources().into_iter().filter(|it| !it.forbids && it.actions.contains(&Action::Read))
+        {
+            let path = named.uri.strip_prefix(mount_uri).filter(|path| path.is_empty() || path.starts_with('/'));
+            found.extend(path.map(|path| (holder, format!("{}/", path.trim_end_matches('/')))));
+        }
+    }
+    found
 }
 
 fn has_entries(tables: &Tables, mount_uri: &str) -> bool {

@@ -48,6 +48,9 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
         warnings.extend(findings.iter().map(ToString::to_string));
         let accepted = context.request.accepted();
         if !accepted.is_all() {
+            if mount.has_secrets() {
+                findings.extend(denials::new_readers(&tables, mount, &to));
+            }
             findings.extend(Box::pin(harm::of_move(context, mount)).await?);
             Refusal::unless_accepted(&accepted, findings)?;
         }
