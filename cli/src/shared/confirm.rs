@@ -90,9 +90,9 @@ impl Force {
         if self.is_preview {
             let is_refused = open.iter().any(|finding| !given.accepts(finding));
             let advice = is_refused.then(|| format!("without -dry-run, this needs {}", flag(&given, &open)));
-            print("warning", open.iter().map(describe).chain(advice));
+            print("warning", describe(&open).into_iter().chain(advice));
         } else if given.is_all() {
-            print("forced", open.iter().map(describe));
+            print("forced", describe(&open).into_iter());
         } else {
             ask(&list(&open), "Do it anyway?", &format!("to do it anyway, add {}", flag(&given, &open)))?;
         }
@@ -287,11 +287,20 @@ fn flag(given: &Accepted, findings: &[Finding]) -> String {
 }
 
 fn list(findings: &[Finding]) -> String {
-    findings.iter().map(describe).collect::<Vec<_>>().join("\n")
+    describe(findings).join("\n")
 }
 
-fn describe(finding: &Finding) -> String {
-    if finding.kind == HarmKind::Other { finding.to_string() } else { format!("[{}] {finding}", finding.kind) }
+/// One line for each finding. Neighbours of one kind give their common remedy only once.
+fn describe(findings: &[Finding]) -> Vec<String> {
+    let mut lines = Vec::with_capacity(findings.len());
+    let mut last: Option<&Finding> = None;
+    for finding in findings {
+        let is_repeated = last.is_some_and(|last| last.kind == finding.kind && last.remedy == finding.remedy);
+        let text = if is_repeated { finding.text.clone() } else { finding.to_string() };
+        lines.push(if finding.kind == HarmKind::Other { text } else { format!("[{}] {text}", finding.kind) });
+        last = Some(finding);
+    }
+    lines
 }
 
 /// Asks a terminal whether to go on in spite of `text`. Without one, it refuses with the `advice`.

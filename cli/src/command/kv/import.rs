@@ -75,15 +75,15 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
 
     entries.retain(|entry| !entry.is_unchanged());
     let force = arguments.force.clone().in_preview(arguments.dry_run);
-    force.confirm(judge(&client, &mut entries)?)?;
+    let mut findings = judge(&client, &mut entries)?;
+    if !(arguments.overwrite || arguments.yes) && entries.iter().any(|entry| entry.current.data.is_some()) {
+        let finding = Finding::new(HarmKind::Drops, "this would replace secrets that have other values");
+        findings.push(finding.remedy("-overwrite allows that"));
+    }
+    force.confirm(findings)?;
     if arguments.dry_run {
         session.output.print_status("nothing was stored: this is a preview")?;
         return omissions.check("preview");
-    }
-
-    if entries.iter().any(|entry| entry.current.data.is_some()) {
-        let text = "this replaces secrets that have other values, which -overwrite allows";
-        confirm::agree(text, arguments.overwrite || arguments.yes)?;
     }
 
     let mut count = 0;

@@ -30,7 +30,7 @@ fn guards(server: &Responder, request: &str) -> Vec<String> {
 #[test]
 fn a_refusal_lists_all_findings_and_advises_their_kinds() {
     let server = Responder::start().on(DELETE, 409, refusal(&["in-use", "drops", "drops"]));
-    let expected = "error: [in-use] harm 0: take care\n  [drops] harm 1: take care\n  [drops] harm 2: take care\n  \
+    let expected = "error: [in-use] harm 0: take care\n  [drops] harm 1: take care\n  [drops] harm 2\n  \
                     nothing was changed; to do it anyway, add -force=drops,in-use\n";
     assert_eq!(server.run(&["delete", "sys/things/a"], "").expect(1).err, expected);
     assert_eq!(server.run(&["delete", "-force=false", "sys/things/a"], "").expect(1).err, expected);

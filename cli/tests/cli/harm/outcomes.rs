@@ -214,6 +214,17 @@ fn a_dry_run_shows_the_findings_and_is_not_refused() {
 }
 
 #[test]
+fn the_advice_of_a_refused_import_is_enough() {
+    let home = shop();
+    home.write("all.json", r#"{"shop": {"A": "other"}}"#);
+    let refusal = refused(&home, "kv import secret/dev all.json", "drops");
+    assert!(refusal.contains("would drop `B`") && refusal.contains("-overwrite"), "{refusal}");
+
+    home.out("kv import -force=drops secret/dev all.json");
+    assert_eq!(data(&home, "dev/shop"), json!({"A": "other"}));
+}
+
+#[test]
 fn a_folder_is_judged_whole_also_beyond_one_batch() {
     let home = Home::new();
     let import = |port: &str, last: Value| {

@@ -78,9 +78,14 @@ impl Comparison<'_> {
             if self.may_read && self.old.get(key.as_str()).is_some_and(|old| is_empty(*old)) {
                 continue;
             }
-            let verb = if self.may_list { "would" } else { "may" };
+            // Keeping a value would tell this caller that the variable exists, so she cannot ask for that.
+            let (verb, remedy) = if self.may_list {
+                ("would", "-replace takes the new value, and -keep the present one")
+            } else {
+                ("may", "-replace takes the new value, whether or not there is one")
+            };
             let finding = self.finding(HarmKind::Drops, format!("this {verb} replace {} in {name}", one(key)));
-            findings.push(finding.variable(key).remedy("-replace takes the new value, and -keep the present one"));
+            findings.push(finding.variable(key).remedy(remedy));
         }
         findings
     }
