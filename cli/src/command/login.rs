@@ -14,6 +14,7 @@ mod store;
 
 use std::path::PathBuf;
 
+use keyward_agent::run::unless_down;
 use keyward_api::error::Code;
 use keyward_api::token::TokenInfo;
 use keyward_api::{Envelope, Hidden, parse};
@@ -80,6 +81,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         return with_link(session, arguments, &link);
     }
 
+    if arguments.token_only && arguments.method.as_deref() == Some("approle") {
+        session.note_copy_of_lines();
+    }
     if arguments.repeats() {
         session.report_choice()?;
         session.find_tunnel();
@@ -320,6 +324,11 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     let first = session.client_with(None)?.with_mfa(&codes.named)?;
     let response = match attempt.method.as_str() {
         "oidc" => browser::browser_login(session, &first, attempt),
+        _ if session.has_usable_copy() => {
+            let (path, body) = (attempt.path.clone(), attempt.body.clone());
+            let send = move || first.put(&path, &body).map(|response| response.body);
+            unless_down(&client.plain(), send).map_err(CliError::from)
+        }
         _ => first.put(&attempt.path, &attempt.body).map(|response| response.body).map_err(CliError::from),
     };
     let response = response.map_err(|error| failure::explain(&client.plain(), attempt, error))?;

@@ -8,7 +8,7 @@ use super::machine::AutoLogin;
 
 impl Session {
     /// Whether `run` could start from its copy, and so must not wait long for silent nodes.
-    pub(super) fn has_usable_copy(&self) -> bool {
+    pub(crate) fn has_usable_copy(&self) -> bool {
         self.offline.as_ref().is_some_and(OfflineCopy::is_usable)
     }
 
@@ -19,26 +19,41 @@ impl Session {
         if global.is_dry_run() || env.find("TOKEN").is_some() {
             return None;
         }
-        let folder = env.offline_folder()?;
-        let tenant = env.choose(global.namespace.as_deref(), "--namespace", "NAMESPACE").map(|found| found.value);
-        let tenant = tenant.as_deref().unwrap_or_default();
         let addresses = self.login_addresses();
 
-        let find = |name: &str| env.find(name);
         let is_machine = self.may_send_credentials()
-            && Login::is_described(&find)
+            && Login::is_described(&|name| env.find(name))
             && match self.auto_login {
                 AutoLogin::Always => true,
                 AutoLogin::WithoutStoredLogin => env.token(&addresses).ok()?.is_none(),
                 AutoLogin::Never => false,
             };
-        if !is_machine {
-            let (offline, token) = env.offline_key(&addresses)?;
-            return Some(OfflineCopy::of_person(&folder, &offline.key, token.expose(), offline.caller.until, tenant));
+        if is_machine {
+            return self.copy_of_machine();
         }
 
+        let folder = env.offline_folder()?;
+        let (offline, token) = env.offline_key(&addresses)?;
+        let tenant = self.copy_tenant();
+        Some(OfflineCopy::of_person(&folder, &offline.key, token.expose(), offline.caller.until, &tenant))
+    }
+
+    /// The lines of a machine run `login` before `run`, so with a copy, that must not wait long for silent nodes either.
+    pub(crate) fn note_copy_of_lines(&mut self) {
+        if !self.global.is_dry_run() && self.env.flag("AUTO_LOGIN").unwrap_or(false) {
+            self.offline = self.copy_of_machine().map(|copy| copy.checked_for(&[]));
+        }
+    }
+
+    fn copy_of_machine(&self) -> Option<OfflineCopy> {
+        let folder = self.env.offline_folder()?;
         let mut nodes: Vec<_> = self.server().value.split(',').map(|node| normalise(node.trim())).collect();
         nodes.sort_unstable();
-        OfflineCopy::of_machine(&folder, &find, &nodes.join(","), tenant)
+        OfflineCopy::of_machine(&folder, &|name| self.env.find(name), &nodes.join(","), &self.copy_tenant())
+    }
+
+    fn copy_tenant(&self) -> String {
+        let tenant = self.env.choose(self.global.namespace.as_deref(), "--namespace", "NAMESPACE");
+        tenant.map(|found| found.value).unwrap_or_default()
     }
 }

@@ -237,6 +237,22 @@ fn the_check_before_a_deployment_passes_a_variable_that_is_set_ahead() {
 }
 
 #[test]
+fn the_check_before_a_deployment_needs_no_right_to_a_role() {
+    let home = shop();
+    home.out("kv put secret/prod/shop A=a");
+    home.out("secrets enable database");
+    home.write("keyward.prod.env", "DB_*=database/static-creds/web\nURL:=db://${DB_USERNAME}:${DB_PASSWORD}@prod\n");
+    let job = program(&home, "job", r#"path "secret/+/prod/*" { capabilities = ["read"] }"#);
+
+    home.write(".env.example", "A=\nURL=\nDB_PASSWORD=\n");
+    home.run_as(&job, "diff .env.example prod").expect(0);
+    home.write(".env.example", "URL=\nMAIL_KEY=\n");
+    assert!(home.run_as(&job, "diff .env.example prod").expect(3).out.contains("only in .env.example: MAIL_KEY"));
+
+    assert!(home.run("set -environment=prod URL=x").expect(1).err.contains("change keyward.prod.env"));
+}
+
+#[test]
 fn a_sibling_of_a_usual_name_is_an_environment() {
     let home = Home::new();
     for path in ["wiki/prod", "wiki/preview", "news-dev", "news-preview", "dev/shop", "preview/shop"] {

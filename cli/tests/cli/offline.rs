@@ -8,7 +8,7 @@ use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyward_tests::client::Client;
 use keyward_tests::suite;
@@ -23,6 +23,8 @@ const FIRST: &str = "first-value-5f2c";
 const SECOND: &str = "second-value-9a41";
 const SHOW: [&str; 4] = ["run", "--", "printenv", "PASSWORD"];
 const BAD_GATEWAY: (u16, &str) = (502, "");
+/// The failure of a proxy that does not answer.
+const SILENCE: (u16, &str) = (0, "");
 
 /// A server behind a proxy, with `secret/dev/app` and the people `ann` and `ben`.
 struct Team {
@@ -152,7 +154,9 @@ impl Proxy {
             let _request_bytes = client.read(&mut buffer)?;
             let (status, body) = self.failure;
             let head = format!("HTTP/1.1 {status} Down\r\nconnection: close\r\ncontent-length: {}", body.len());
-            client.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+            if self.failure != SILENCE {
+                client.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+            }
             return io::copy(&mut client, &mut io::sink()).map(drop);
         }
 
@@ -358,6 +362,26 @@ fn a_machine_asks_another_node_before_it_uses_its_copy() {
     team.put(SECOND);
     let run = shop.run(&SHOW).expect(0);
     assert!(run.out.trim() == SECOND && !run.err.contains("offline copy"), "{}{}", run.out, run.err);
+}
+
+#[test]
+fn the_login_in_the_lines_of_a_machine_with_a_copy_does_not_wait_for_a_silent_server() {
+    let mut team = Team::new();
+    let mut shop = team.machine("shop", "7d");
+    let (address, front) = Proxy::start(&team.address, SILENCE);
+    shop.variables[0].1 = address;
+    shop.variables.push(("KEYWARD_AUTO_LOGIN", "true".into()));
+    shop.run(&SHOW).expect(0);
+
+    let role_id = format!("role_id={}", shop.variables[1].1);
+    let secret_id = format!("secret_id={}", shop.variables[2].1);
+    let login = ["login", "-token-only", "-method=approle", role_id.as_str(), secret_id.as_str()];
+    shop.run(&login).expect(0);
+
+    front.is_down.store(true, SeqCst);
+    let began = Instant::now();
+    shop.run(&login).expect(2);
+    assert!(began.elapsed() < WAIT_MAX / 2, "{:?}", began.elapsed());
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn as_file(word: &str) -> Option<&str> {
 fn with_file(session: &mut Session, file: &str, target: &Target) -> Result<Report, CliError> {
     let given: BTreeSet<_> = input::names_in(file)?.into_iter().collect();
     let mut project = target.open(session)?;
-    let stored = project.stored()?;
+    let stored = project.stored().map_err(advise_names)?;
 
     let only_in_second = stored.keys().filter(|name| !given.contains(*name)).cloned().collect();
     let is_mapped = |name: &str| stored.contains_key(name) && !project.leaves_out(name);
@@ -126,8 +126,8 @@ fn between(session: &mut Session, first: &Target, second: &Target, only_names: b
     let mut sides = Sides::open(session, first, second)?;
     let mut report = Report { compared: !only_names, ..Report::default() };
     if only_names || !sides.unlike.is_empty() {
-        let first = sides.first.stored()?;
-        let second = sides.second.stored()?;
+        let first = sides.first.stored().map_err(advise_names)?;
+        let second = sides.second.stored().map_err(advise_names)?;
         let stored = first.keys().chain(second.keys()).filter(|_| only_names);
 
         // A secret that the user has named has no lines, so only the stored variables of a project count beside it.

@@ -8,8 +8,8 @@ use keyward_api::applications::{Pattern, stage};
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::variables::VariableChange;
 use keyward_model::text::printable;
-use keyward_sdk::Client;
 use keyward_sdk::kv::{self, Engine, SecretPath};
+use keyward_sdk::{Client, Error, Refusal};
 
 use super::siblings;
 use crate::error::CliError;
@@ -317,7 +317,9 @@ impl Places {
     fn note_unmapped(&mut self, session: &mut Session, name: &str, why: &str) {
         if session.global.changes {
             let finding = Finding::new(HarmKind::Mistake, format!("`run` will not get this {name}: {why}"));
-            self.harm.push(finding.variable(name).remedy(format!("change {PROJECT_FILE}, or give -secret=SECRET")));
+            let own = self.project.environment.as_ref().filter(|_| self.project.own_names.contains(name));
+            let file = own.map_or_else(|| PROJECT_FILE.to_owned(), |environment| format!("keyward.{environment}.env"));
+            self.harm.push(finding.variable(name).remedy(format!("change {file}, or give -secret=SECRET")));
         } else {
             warn(session, name, why);
         }
@@ -336,7 +338,11 @@ impl Places {
             return Ok(known.clone());
         }
 
-        let secret = kv::locate(&self.client, None, name)?.in_kv_mount().ok();
+        let secret = match kv::locate(&self.client, None, name) {
+            // Whoever checks or sets production's stored variables need not have any right in its database mount.
+            Err(Error::Refused(Refusal { status: 403, .. })) if is_account(name) => None,
+            located => located?.in_kv_mount().ok(),
+        };
         self.secrets.insert(name.to_owned(), secret.clone());
         Ok(secret)
     }
@@ -377,6 +383,12 @@ impl Places {
         let keys = current.data.unwrap_or_default().into_iter();
         Ok(Some(keys.map(|(key, _)| (mapping.variable(&key), key)).collect()))
     }
+}
+
+/// Whether a path has the form of a role's account. Deeper in a mount, `creds` is more likely a folder of secrets.
+fn is_account(name: &str) -> bool {
+    let parts: Vec<_> = name.split('/').collect();
+    matches!(parts.as_slice(), [_, "creds", _] | [_, .., "static-creds", _])
 }
 
 /// The secret `name` in an environment that was probably meant instead of a new `environment`.

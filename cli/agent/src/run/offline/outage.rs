@@ -59,7 +59,10 @@ pub fn is_outage(error: &Error) -> bool {
 }
 
 /// Waits for `work` for as long as a node is healthy, so that a slow server or a rate limit is no outage.
-pub(in crate::run) fn unless_down<T: Send + 'static>(
+///
+/// # Errors
+/// `work` fails, or no node is healthy.
+pub fn unless_down<T: Send + 'static>(
     client: &Client,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
