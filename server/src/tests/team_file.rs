@@ -10,7 +10,7 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
 use crate::testing::people::turn_on_approvals;
-use crate::testing::{on_a_node, send_request};
+use crate::testing::{on_a_node, send_request, tenant};
 
 const PASSWORD: &str = "a-password-of-my-own";
 const PLAN: &str = "sys/team/plan";
@@ -340,5 +340,25 @@ fn nobody_gets_the_rights_of_a_name_by_logging_in_with_it() {
 
         let file = edited(&[("ann = {}", "ben = {}"), ("[\"ann\"]", "[\"ben\"]")]);
         root.refused(&file, "line 2: `ben` is the name of an unmanaged person").await;
+    });
+}
+
+#[test]
+fn a_tenant_has_its_own_file_groups_and_offline_copies() {
+    on_a_node(async |worker, _| {
+        let (shop, token) = tenant(worker, "shop").await;
+        let owner = Caller { worker: shop, token };
+        owner.post("sys/mounts/secret", json!({ "type": "kv-v2" })).await;
+        owner.post("secret/data/prod/billing", json!({ "data": { "KEY": "value" } })).await;
+        owner.apply(TEAM).await;
+        assert_eq!(owner.export().await, TEAM);
+        assert!(!Caller::root(worker).export().await.contains("billing"));
+
+        let billing = owner.machine("billing").await;
+        assert!(billing.reads("prod/billing").await);
+        billing.post("sys/offline", json!({ "copies": [] })).await;
+
+        owner.post("sys/groups", json!({ "name": "support" })).await;
+        assert_eq!(owner.get("sys/groups").await["groups"][1]["name"], "support");
     });
 }

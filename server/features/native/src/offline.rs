@@ -30,6 +30,7 @@ use crate::secrets::cache::Bounds;
 /// The endpoints below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.offline",
+    serves_every_tenant: true,
     verb: "report",
     scopes: ScopeRule::AnyOf(&[SecretsRead]),
     guard: Guard::Authenticated,

@@ -33,7 +33,7 @@ pub use self::access::has_outdated_access;
 pub use self::access::restore::REVOCATIONS;
 use self::members::lifecycle;
 
-/// The endpoints below `sys/`.
+/// The endpoints below `sys/`. Every tenant has a team of its own.
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.connection",
@@ -256,11 +256,16 @@ pub static ENDPOINTS: &[Endpoint] = &[
 ];
 
 const fn reads(object: &'static str) -> Endpoint {
-    Endpoint { audit: AuditSpec::system(object), ..Endpoint::READ }
+    Endpoint { serves_every_tenant: true, audit: AuditSpec::system(object), ..Endpoint::READ }
 }
 
 const fn writes(object: &'static str) -> Endpoint {
-    Endpoint { effect: Effect::Widens(Safeguard::Policy), audit: AuditSpec::config(object), ..Endpoint::WRITE }
+    Endpoint {
+        serves_every_tenant: true,
+        effect: Effect::Widens(Safeguard::Policy),
+        audit: AuditSpec::config(object),
+        ..Endpoint::WRITE
+    }
 }
 
 /// Like [`writes`], for a change that can give a person or a machine a login or policies.
