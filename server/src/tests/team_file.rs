@@ -362,3 +362,20 @@ fn a_tenant_has_its_own_file_groups_and_offline_copies() {
         assert_eq!(owner.get("sys/groups").await["groups"][1]["name"], "support");
     });
 }
+
+#[test]
+fn a_member_who_cannot_log_in_is_reported_with_the_way_back() {
+    on_a_node(async |worker, _| {
+        let root = Caller::with_team(worker).await;
+        root.apply(&without_billing()).await;
+        let (status, refused) = root.send("POST", "sys/machines/billing/rotate", json!({})).await;
+        assert!(status == 400 && refused.to_string().contains("the team file lacks this name"), "{refused}");
+        assert_eq!(root.apply(TEAM).await["skipped"], json!([]));
+
+        root.call("DELETE", "auth/approle/role/billing", Value::Null).await;
+        root.call("DELETE", "auth/userpass/users/ann", Value::Null).await;
+        let skipped = root.plan(TEAM).await["skipped"].to_string();
+        assert!(skipped.contains("line 2: `ann` has no login any more"), "{skipped}");
+        assert!(skipped.contains("line 7: `billing` has lost its role"), "{skipped}");
+    });
+}

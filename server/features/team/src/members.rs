@@ -235,7 +235,7 @@ pub(crate) async fn result_with_approver_check(steps: &Steps<'_>, entity: Id) ->
 pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal> {
     let mut member = Member { name: party.name.clone(), id: party.id.map(|id| id.to_uuid()), ..Member::default() };
     for login in &party.logins {
-        if !is_closed(worker, login)? && !crate::machines::has_deleted_role(worker, party, login)? {
+        if is_open(worker, party, login)? {
             member.logins.push(auth_mount_name(&login.mount).to_owned());
             member.login_types.push(login.mount.type_name().to_owned());
         }
@@ -281,6 +281,34 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
 pub(crate) fn is_blocked(worker: &Worker, party: &Party) -> Result<bool, Refusal> {
     let logins = party.logins.iter().filter_map(|login| Some(origins::of_alias(login.mount.id, login.alias.as_ref()?)));
     worker.blocks(&Vec::from_iter(logins.chain(party.id)), Timestamp::MAX)
+}
+
+/// The words that follow the name of a party that is blocked or disabled, with the way back.
+pub(crate) fn block_words(worker: &Worker, party: &Party) -> Result<&'static str, Refusal> {
+    if is_blocked(worker, party)? {
+        return Ok("is blocked: see `keyward incident list -all`");
+    }
+
+    let entity = party.id.map(|id| rights::find_entity(worker, id)).transpose()?;
+    Ok(if entity.is_some_and(|entity| entity.history.is_unlisted) {
+        "is disabled, because the team file lacks this name: add it there, and apply the file"
+    } else {
+        "is blocked or disabled: see `keyward incident list -all`"
+    })
+}
+
+/// Whether the party still has a user, a role or an account at a provider.
+pub(crate) fn has_login(worker: &Worker, party: &Party) -> Result<bool, Refusal> {
+    for login in &party.logins {
+        if is_open(worker, party, login)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn is_open(worker: &Worker, party: &Party, login: &Login) -> Result<bool, Refusal> {
+    Ok(!is_closed(worker, login)? && !crate::machines::has_deleted_role(worker, party, login)?)
 }
 
 /// Whether a login is that of a user who was deleted, or has neither a password nor an invitation.

@@ -77,7 +77,8 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
     let party = members::resolve(context.worker, Kind::Person, name)?;
     let member = members::describe(context.worker, &party)?;
     if member.blocked {
-        return Err(Refusal::malformed(format!("`{name}` is blocked, and cannot be invited")));
+        let cause = members::block_words(context.worker, &party)?;
+        return Err(Refusal::malformed(format!("`{}` cannot be invited, and {cause}", party.name)));
     }
     if member.fallback.is_some() || wanted.fallback {
         return respond(&INVITE_PERSON, &Box::pin(fallback::invite(&mut steps, &party, &member, wanted.reset)).await?);

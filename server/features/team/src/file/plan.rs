@@ -144,6 +144,9 @@ impl Plan {
         Box::pin(planner.harm(file)).await?;
 
         planner.plan.notes.append(&mut planner.steps.notes);
+        if !planner.plan.changes.is_empty() && worker.tables()?.is_previous_format() {
+            planner.plan.notes.push("this plan can be applied only once the upgrade is finished".to_owned());
+        }
         Ok(planner.plan)
     }
 

@@ -206,7 +206,10 @@ pub(super) fn roles_of<'a>(worker: &Worker, party: &'a Party) -> Result<Vec<(Rol
 fn role_to_rotate<'a>(worker: &Worker, party: &'a Party) -> Result<(Role<'a>, Summary), Refusal> {
     let refuse = |cause: &str| Refusal::malformed(format!("`{}` {cause}", party.name));
     if members::describe(worker, party)?.blocked {
-        return Err(refuse("is blocked, so a new secret id could not log in: lift the block first"));
+        return Err(refuse(&format!(
+            "could not log in with a new secret id, and {}",
+            members::block_words(worker, party)?
+        )));
     }
 
     let mut roles = roles_of(worker, party)?;

@@ -9,7 +9,7 @@ use keyward_core::pipeline::names::{self, Kind, Party};
 use keyward_model::text::{listed, quoted};
 use keyward_policy::Operation;
 
-use super::describe;
+use super::{block_words, describe};
 use crate::machines::was_added;
 use crate::steps::Steps;
 
@@ -34,7 +34,7 @@ pub(crate) fn existing(steps: &Steps<'_>, kind: Kind, name: &str) -> Result<Opti
 pub(crate) fn check(steps: &mut Steps<'_>, party: &Party, groups: &[String]) -> Result<Member, Refusal> {
     let member = describe(steps.context.worker, party)?;
     if member.blocked {
-        return Err(difference(party, "is blocked or disabled: see `keyward incident list -all`"));
+        return Err(difference(party, block_words(steps.context.worker, party)?));
     }
 
     let has = |names: &[String], name: &str| names.iter().any(|own| own.eq_ignore_ascii_case(name));

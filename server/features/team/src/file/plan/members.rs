@@ -17,7 +17,7 @@ use crate::file::roster::Known;
 use crate::file::text::{Line, TeamFile, at_line, on_line};
 use crate::machines::ci::DEFAULT_BRANCH;
 use crate::machines::{Method, settings};
-use crate::members::new_name;
+use crate::members::{has_login, new_name};
 use crate::sso::{self, ProviderLogin};
 
 /// The meaning of a name in `[people]` or `[machines]`.
@@ -173,6 +173,11 @@ impl<'p> Planner<'p, '_> {
         let Some(address) = &line.value.sso else {
             if !known.is_managed && known.party.logins.iter().all(|login| login.mount.type_name() != "userpass") {
                 self.refuse_taken_name(line.number, known);
+            } else if known.is_managed && !has_login(self.worker, &known.party)? {
+                let name = &known.party.name;
+                let text =
+                    format!("`{name}` has no login any more: run `keyward people invite {} -reset`", quoted(name));
+                self.plan.skipped.insert(at_line(line.number, text));
             }
             return Ok(());
         };
@@ -261,7 +266,9 @@ impl<'p> Planner<'p, '_> {
             |path: &str| known.party.logins.iter().any(|it| auth_mount_name(&it.mount) == path.trim_matches('/'));
         let is_same = settings::is_same_caller(stored.as_ref().unwrap_or(&NewMachine::default()), wanted)
             && wanted.mount.as_deref().is_none_or(is_at);
-        if !is_same && stored.is_none() {
+        let has_lost_role =
+            if is_same { known.is_managed && !has_login(self.worker, &known.party)? } else { stored.is_none() };
+        if has_lost_role {
             self.plan.skipped.insert(at_line(line.number, format!("`{name}` has lost its role: {anew}")));
             return Ok(());
         }
