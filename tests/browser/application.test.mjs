@@ -326,6 +326,24 @@ it('deletes an application and restores it', async () => {
   assert.deepEqual(await stored('prod/gone/app'), { KEY: 'prod' });
 });
 
+it('deletes no environment of an application while one is in use, and all once that is accepted', async () => {
+  const statuses = () => inEach((name) => root.status('GET', `secret/data/${name}/busy`));
+  await open('busy');
+  await root.put('sys/policies/acl/busy', { policy: 'path "secret/data/staging/busy" { capabilities = ["read"] }' });
+  const { auth } = await root.post('auth/token/create', { policies: ['busy'], display_name: 'busy' });
+  await client(server.address, auth.client_token).get('secret/data/staging/busy');
+
+  await ann.press('Delete application');
+  await dialogButton('Delete').click();
+  assert.match(await page.locator('#result .harm').innerText(), /in-use.*secret\/staging\/busy/s);
+  await ann.settle();
+  assert.deepEqual(await statuses(), [200, 200, 200]);
+
+  await ann.press('Force it');
+  await ann.button('Restore dev').waitFor();
+  assert.deepEqual(await statuses(), [404, 404, 404]);
+});
+
 it('undoes a rename, an import and changes past the limit of versions', async () => {
   const undo = async (name) => {
     await choose(`${name} in dev`, 'History');

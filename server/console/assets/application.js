@@ -60,28 +60,29 @@ document.addEventListener("readystatechange", () => {
     location.search = query;
   }
 
-  /** Deletes or undeletes the current version of an environment. */
-  async function changeEnvironment(column, address, accept = "") {
-    const version = address === "secret-delete" ? "current" : column.version;
-    const body = parameters(column, { as: "column", version, accept });
-    const retry = (more = accept) => whileBusy(() => changeEnvironment(column, address, more));
-    const isDone = await post(column.problem, address, body, retry);
-    if (isDone) await refresh([column]);
-    return isDone;
+  /** Undeletes the current version of an environment. */
+  async function restoreEnvironment(column) {
+    const body = parameters(column, { as: "column", version: column.version });
+    if (await post(column.problem, "secret-undelete", body, () => whileBusy(() => restoreEnvironment(column)))) await refresh([column]);
   }
 
-  /** Production comes first, since it is the most likely to be refused, which ends the deletion. */
+  /** Deletes environments with one request, so that the harm to any of them refuses all. */
+  async function deleteEnvironments([first, ...others], accept = "") {
+    const body = parameters(first, { as: "column", version: "current", accept });
+    for (const { path } of others) body.append("path", path);
+    result.replaceChildren();
+    await post(result, "secret-delete", body, (more = accept) => whileBusy(() => deleteEnvironments([first, ...others], more)));
+    await refresh([first, ...others]);
+  }
+
   async function deleteApplication() {
     const chosen = columns.filter(isReversible);
     const others = columns.filter((column) => !isReversible(column) && column.state !== "absent");
     const rest = others.length > 0 ? ` Nothing is deleted in ${names(others)}.` : "";
     const paths = chosen.map(({ path }) => path).join(", ");
     if (!(await keyward.ask(`Delete ${paths}? The application's programs get no variables until you restore it.${rest}`, "Delete"))) return;
-    await whileBusy(async () => {
-      for (const column of chosen.toReversed().toSorted((a, b) => isProduction(b) - isProduction(a))) {
-        if (!(await changeEnvironment(column, "secret-delete"))) return;
-      }
-    });
+    // Names that fit no URI are deleted one by one, and production is the most likely to be refused.
+    await whileBusy(() => deleteEnvironments(chosen.toReversed().toSorted((a, b) => isProduction(b) - isProduction(a))));
   }
 
   /** The parameters of a request about one environment. */
@@ -133,7 +134,7 @@ document.addEventListener("readystatechange", () => {
       details.append(button("Undo", () => undoLast(column), { className: "small quiet", ariaLabel: `Undo the last change in ${column.name}` }));
     }
     if (!isSingle && state === "absent" && version && column.mayChange) {
-      details.append(button("Restore", () => whileBusy(() => changeEnvironment(column, "secret-undelete")), { ariaLabel: `Restore ${column.name}` }));
+      details.append(button("Restore", () => whileBusy(() => restoreEnvironment(column)), { ariaLabel: `Restore ${column.name}` }));
     }
     if (isUncreated(column) && !isOpened(column)) details.append(button("Hide", () => hide(column), { className: "small quiet", ariaLabel: `Hide ${column.name}` }));
     if (column.isAssumed && !isKnown(column)) details.append(hint("if it exists"));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::edit::{done, write_call};
 use super::place::{SecretAddress, conflict, is_cas_mismatch, needs, version_param};
-use super::value;
+use super::{value, verbs};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::access::listing::text;
@@ -72,6 +72,10 @@ pub(super) async fn rewrite(context: &Context) -> Outcome {
 }
 
 pub(super) async fn delete(context: &Context) -> Outcome {
+    if context.params("path").len() > 1 {
+        return Box::pin(delete_several(context)).await;
+    }
+
     let place = SecretAddress::of(context).await?;
     let by_number = place.api("delete");
 
@@ -108,6 +112,25 @@ pub(super) async fn delete(context: &Context) -> Outcome {
     }
 
     Ok(Reply::done(place.link("secret"), format!("Version {version} is deleted. Undelete restores it.")))
+}
+
+/// Deletes the current version of each secret that the form names, as the environments of an application.
+async fn delete_several(context: &Context) -> Outcome {
+    let mut places = Vec::new();
+    for path in context.params("path") {
+        places.push(SecretAddress::find(context, path).await?);
+    }
+
+    let uris: Option<Vec<String>> = places.iter().map(SecretAddress::uri).collect();
+    if let Some(uris) = uris {
+        verbs::delete_all(context, uris).await?;
+    } else {
+        // A batch takes only URIs.
+        for place in &places {
+            delete_current(context, place).await?;
+        }
+    }
+    Ok(Reply::Json(context.with_warnings("The current versions are deleted.".to_owned()).into()))
 }
 
 pub(super) async fn undelete(context: &Context) -> Outcome {

@@ -1,13 +1,12 @@
 //! The server's verbs for variables, which are operations of `/v1/bulk`.
 //!
-//! A variable is one key of a secret, and a verb is one change to it. Each function sends a batch of a single
-//! operation.
+//! A variable is one key of a secret, and a verb is one change to it. Each function sends one batch.
 
 use std::collections::BTreeMap;
 
 use http::StatusCode;
 use keyward_api::bulk::{BulkResponse, OperationResult};
-use keyward_api::bulk_operations::{BulkOperation, BulkRequest, BulkSet};
+use keyward_api::bulk_operations::{BulkDelete, BulkOperation, BulkRequest, BulkSet};
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::variables::{BulkEdit, BulkHistory, BulkNames, Existing, VariableChange, VariableEdit};
 use keyward_api::{Nullable, SecretJson};
@@ -53,6 +52,17 @@ pub(super) async fn edit(
     require_done(run(context, edit.into()).await?)
 }
 
+/// Deletes the current versions of several secrets. The server judges all of them before it deletes the first.
+pub(super) async fn delete_all(context: &Context, uris: Vec<String>) -> Result<(), Failure> {
+    let deletions: Vec<BulkDelete> = uris.into_iter().map(|uri| BulkDelete { uri, versions: None }).collect();
+    let request = BulkRequest { force: context.accepted()?, ..BulkRequest::of(deletions) };
+    let response = send_batch(context, request).await?;
+    for result in response.results {
+        require_done(result)?;
+    }
+    Ok(())
+}
+
 /// The names of the variables of `mount/path`, with the last change of each. The result can be a failure.
 pub(crate) async fn names(context: &Context, path: &str) -> Result<OperationResult, Failure> {
     run(context, BulkNames { uri: path.to_owned() }.into()).await
@@ -87,11 +97,16 @@ pub(super) async fn run(context: &Context, operation: BulkOperation) -> Result<O
     send(context, BulkRequest { force: context.accepted()?, ..BulkRequest::of([operation]) }).await
 }
 
-/// Sends a batch of one operation, with the purpose and the ticket of the form.
-async fn send(context: &Context, mut request: BulkRequest) -> Result<OperationResult, Failure> {
+/// Sends a batch of one operation.
+async fn send(context: &Context, request: BulkRequest) -> Result<OperationResult, Failure> {
+    Ok(send_batch(context, request).await?.only()?)
+}
+
+/// Sends a batch, with the purpose and the ticket of the form.
+async fn send_batch(context: &Context, mut request: BulkRequest) -> Result<BulkResponse, Failure> {
     let changes = !matches!(request.operations[..], [BulkOperation::Names(_) | BulkOperation::History(_)]);
     request.purpose = context.given("purpose");
     let mut call = Call::exact(&RUN_BULK, [], &request)?;
     call.changes = changes;
-    Ok(context.decode::<BulkResponse>(with_ticket(context, call)?).await?.only()?)
+    context.decode::<BulkResponse>(with_ticket(context, call)?).await
 }
