@@ -76,7 +76,7 @@ impl<'a> Team<'a> {
         self.send(token, "POST", &format!("sys/approvals/{id}/{verb}"), &body).await
     }
 
-    async fn approve(&self, id: &str) -> Value {
+    pub(super) async fn approve(&self, id: &str) -> Value {
         people::step_up(self.worker, &self.bob.token).await;
         let (status, mut response) = self.answer(&self.bob.token, id, "approve").await;
         assert_eq!(status, 200, "{response}");

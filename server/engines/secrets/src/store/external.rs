@@ -78,7 +78,8 @@ impl SecretStore {
         }
 
         let change = authorization.operation();
-        let Some((judge, _)) = stance.about(change) else {
+        let Some((judge, intent)) = stance.about(change) else {
+            Box::pin(approval::consume(authorization, &*provider)).await?;
             let answer = Box::pin(send_change(authorization, &*provider, None)).await?;
             return Ok(Sent { answer, outcome: None, is_unchanged: false });
         };
@@ -95,6 +96,10 @@ impl SecretStore {
                 return Ok(Sent { answer, outcome, is_unchanged: true });
             }
 
+            if !intent.is_approved {
+                Box::pin(approval::consume(authorization, &*provider)).await?;
+            }
+
             // An edit of keys always uses check-and-set, so it replaces the version that was judged. Any other write
             // keeps its caller's, since an added one would meet the store's `cas_required`.
             let is_merged = matches!(change, Change::SetKeys { cas: None, .. });
@@ -108,6 +113,16 @@ impl SecretStore {
                 answer => return Ok(Sent { answer: answer?, outcome, is_unchanged: false }),
             }
         }
+    }
+
+    /// Uses up the approval of a change in an external store, ahead of another change that prepares it.
+    ///
+    /// # Errors
+    /// The change needs an approval that it does not have, or the store returns an error.
+    pub async fn consume_approval(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        Self::check_sendable(authorization)?;
+        let provider = provider(authorization)?;
+        Box::pin(approval::consume(authorization, &*provider)).await
     }
 
     /// Checks ahead of a change that the mount takes writes, and that no rotation forbids it.
@@ -179,8 +194,6 @@ async fn send_change(
     provider: &dyn Provider,
     judged: Option<u64>,
 ) -> Result<ChangeResult, Refusal> {
-    Box::pin(approval::consume(authorization, provider)).await?;
-
     let cas = |cas: &Option<i64>| match *cas {
         // The store verifies that the secret was not created since the existence check.
         None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),

@@ -12,7 +12,7 @@ use keyward_core::authorization::secret::{Authorization, Authorizer, Change, Key
 use keyward_core::error::Refusal;
 use keyward_core::request::input::signed;
 use keyward_core::runtime::idempotency::RequestFingerprint;
-use keyward_secrets::store::{ErasurePlan, Intent, Judge, Rehearsal, Stance};
+use keyward_secrets::store::{ErasurePlan, Intent, Judge, Rehearsal, SecretStore, Stance};
 use keyward_state::Draft;
 
 use super::copy::record_failure;
@@ -80,9 +80,10 @@ impl<'a> AuthorizedErase<'a> {
         let removal =
             self.caller.consult(|| erasure.removed.then(|| self.authorize_removal(current)).transpose()).await?;
 
-        let stance = |findings| self.judge.of(Intent { is_erasure: true, findings, ..Intent::default() });
-        let removal = removal.map(|removal| (removal, stance(Vec::new())));
-        Ok(Steps { erasure, removal, destroy: (destroy, stance(findings)) })
+        let step = Intent { is_erasure: true, ..Intent::default() };
+        let destroying = self.judge.of(Intent { findings, is_approved: removal.is_some(), ..step.clone() });
+        let removal = removal.map(|removal| (removal, self.judge.of(step)));
+        Ok(Steps { erasure, removal, destroy: (destroy, destroying) })
     }
 
     fn authorize_removal(&self, current: u64) -> Result<Authorization<'a, Change>, Refusal> {
@@ -100,6 +101,10 @@ impl Steps<'_> {
             return Box::pin(run::change(destroy, destroying, fingerprint)).await;
         };
         if !destroy.mount().is_local() {
+            // Programs must keep the variable while its destruction waits for an approval.
+            let approved = Box::pin(SecretStore::consume_approval(destroy)).await;
+            record_failure(destroy, approved).await?;
+
             let mut result = Box::pin(run::change(removal, removing, None)).await?;
             let destroyed = Box::pin(run::change(destroy, destroying, None)).await?;
             add_findings(&mut result, destroyed.keys);

@@ -117,3 +117,24 @@ fn whole_environments_are_compared_copied_undone_and_erased_in_an_external_store
         assert_eq!(diff["differences"], equal);
     });
 }
+
+#[test]
+fn an_erasure_in_an_external_store_changes_nothing_until_it_is_approved() {
+    with_external_store(async |worker, store| {
+        store.post("secret/data/app", r#"{"data":{"API_KEY":"pasted-key","PORT":"80"}}"#);
+        let team = crate::tests::changes::Team::new(worker).await;
+        team.require(1).await;
+        let erase = json!({ "op": "erase", "uri": "legacy/app", "key": "API_KEY" });
+        let request = json!({ "operations": [erase], "force": ["erases"] });
+        let data = async |path: &str| send_request(worker, "root", "GET", path, "").await.1["data"]["data"].take();
+
+        let held = team.passes("POST", "bulk", &request).await;
+        assert_eq!(data("legacy/data/app").await, json!({ "API_KEY": "pasted-key", "PORT": "80" }));
+
+        team.approve(held["results"][0]["approval_id"].as_str().unwrap()).await;
+        let erased = team.passes("POST", "bulk", &request).await;
+        assert_eq!(erased["results"][0]["status"], "done", "{erased}");
+        assert_eq!(data("legacy/data/app").await, json!({ "PORT": "80" }));
+        assert_eq!(data("legacy/data/app?version=1").await, Value::Null);
+    });
+}

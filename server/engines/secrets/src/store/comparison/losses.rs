@@ -48,7 +48,9 @@ impl Comparison<'_> {
         let keys =
             if self.may_list { format!(" ({})", listed(lost.into_iter().map(str::to_owned))) } else { String::new() };
         let remedy = match self.change {
-            _ if !self.keeps_versions() => "this mount cannot undelete, so first keep a copy with `keyward kv copy`",
+            _ if !self.keeps_versions() => {
+                "this mount cannot undelete, so keep a copy with `keyward kv copy` before you force it"
+            }
             Change::Destroy(_) => "first write a new version, as `keyward undo` and `keyward unset` do",
             _ => "first try it with `keyward kv delete`, which can be undone",
         };

@@ -53,6 +53,8 @@ pub struct Intent {
     pub keeps_version: bool,
     /// Whether it is a step of the erasure of one value.
     pub is_erasure: bool,
+    /// Whether an earlier step uses up the approval that it needs in an external store.
+    pub is_approved: bool,
     /// Whether the secret comes back from a backup.
     pub is_restore: bool,
     /// Whether the secret is deleted because it has moved.
