@@ -379,3 +379,17 @@ fn a_member_who_cannot_log_in_is_reported_with_the_way_back() {
         assert!(skipped.contains("line 7: `billing` has lost its role"), "{skipped}");
     });
 }
+
+#[test]
+fn a_program_that_leaves_the_group_which_gave_its_access_is_a_finding() {
+    on_a_node(async |worker, _| {
+        let root = Caller::with_team(worker).await;
+        let shared = [("billing = [", "developers = ["), ("developers = [{ write", "ann = [{ write")];
+        let outside = edited(&shared);
+        root.apply(&outside.replace("[\"ann\"]", "[\"ann\", \"billing\"]")).await;
+        assert!(root.machine("billing").await.reads("prod/billing").await);
+
+        root.refused(&outside, "`billing` has used its access").await;
+        root.apply(&outside.replace("[\"ann\"]", "[\"billing\"]")).await;
+    });
+}

@@ -142,8 +142,18 @@ impl Planner<'_, '_> {
             before.covering(&own.before, path, levels).filter(|_| after.covering(&own.after, path, levels).is_none())
         };
 
+        // A node that does not answer must not hold up a plan that takes nothing from a machine.
+        let reduced: HashSet<_> =
+            self.plan.entry_edits().filter(|edit| edit.after.is_none()).map(|edit| edit.holder).collect();
+        let loses = |own: &Holders| own.before.iter().any(|id| reduced.contains(id) || !own.after.contains(id));
+        let losing: Vec<Party> = staying
+            .iter()
+            .filter(|party| party.id.and_then(|id| holders.get(&id)).is_some_and(loses))
+            .cloned()
+            .collect();
+
         // Only the entry is named, since a planner may not know the secrets below it.
-        let reads = harm::recent_reads(context, staying).await?;
+        let reads = harm::recent_reads(context, &losing).await?;
         let mut locked_out = BTreeSet::new();
         for (party, paths) in &reads.by_machine {
             let Some(own) = party.id.and_then(|id| holders.get(&id)) else { continue };
