@@ -280,6 +280,7 @@ fn status(member: &Member) -> String {
         _ if member.login_deleted => "role deleted".to_owned(),
         Some(end) if has_passed(end) => "invitation ended".to_owned(),
         Some(end) => format!("invited until {}", printable(end)),
+        None if member.logins.is_empty() => "no login".to_owned(),
         None if member.login_ended => "no valid secret id".to_owned(),
         // The machine has a valid secret id, but the one that it uses has ended.
         None if member.login_until.as_deref().is_some_and(has_passed) => "new secret id not deployed".to_owned(),

@@ -1,6 +1,6 @@
 //! The setup of people, machines and groups can be repeated, and no access widens or ends unnoticed.
 
-use crate::credentials::script;
+use crate::credentials::{OLGA, script};
 
 /// `logs_in ROLE_ID FILE` prints a token.
 const LOGS_IN: &str =
@@ -90,6 +90,32 @@ fn a_group_through_which_a_program_reads_is_not_removed_unasked() {
         keyward access allow shop read secret/shop
         keyward group remove apps"
     ));
+}
+
+#[test]
+fn a_revocation_names_the_schedules_that_stop() {
+    script(&format!(
+        r#"{OLGA}
+        for name in own left removed; do
+            keyward kv put secret/$name TOKEN=right-4Rk9
+            [ $name = own ] && holder=olga || {{ holder=$name; keyward people change olga -join=$name -force; }}
+            keyward access allow $holder write secret/$name
+            KEYWARD_TOKEN=$(cat olga.token) keyward rotate schedule set "secret/$name#TOKEN" -interval=7d
+        done
+
+        names() {{ grep "set for secret/$1 stops" notes; [ $(grep -c 'rotation schedule' notes) = 1 ]; }}
+        keyward access remove olga write secret/own 2> notes; names own
+        keyward people change olga -leave=left 2> notes; names left
+        keyward group remove removed 2> notes; names removed"#
+    ));
+}
+
+#[test]
+fn a_person_who_cannot_log_in_is_not_listed_as_active() {
+    script(
+        r"keyward people add ann; keyward delete auth/userpass/users/ann
+        keyward people list | grep '^ann .* no login'",
+    );
 }
 
 #[test]

@@ -195,6 +195,27 @@ fn a_mistake_is_refused_with_its_line_and_changes_nothing() {
 }
 
 #[test]
+fn the_entries_of_a_deleted_group_are_removed_by_hand_or_by_a_file() {
+    on_a_node(async |worker, _| {
+        let root = Caller::with_team(worker).await;
+        let lines = "support = []\n\n[access]\nsupport = [{ read = \"secret/a/\" }, { read = \"secret/b/\" }]\n";
+        root.apply(&edited(&[("[access]\n", lines)])).await;
+        let id = root.get("identity/group/name/support").await["id"].as_str().unwrap().to_owned();
+        let group = keyward_model::Id::from_uuid(&id).unwrap();
+
+        // The previous release deleted a group without its entries.
+        let audit = AuditContext::for_server(&worker.app.barrier).into();
+        worker.write(&audit, |draft| change::remove_group(draft, group)).await.unwrap();
+
+        let who = format!("id:{id}");
+        let removed = root.post("sys/access/remove", json!({ "who": who, "level": "read", "path": "secret/a/" })).await;
+        assert_eq!(removed["absent"], false);
+        assert_eq!(changes(&root.apply(TEAM).await), [format!("no longer let `{who}` read everything in secret/b/")]);
+        assert!(changes(&root.plan(TEAM).await).is_empty());
+    });
+}
+
+#[test]
 fn a_planner_only_reads_and_the_route_of_apply_gives_no_right_by_itself() {
     on_a_node(async |worker, _| {
         let root = Caller::with_team(worker).await;

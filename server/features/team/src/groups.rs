@@ -23,6 +23,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use crate::access::removal::entries_reaching;
+use crate::members::authors::RunningSettings;
 use crate::members::harm::{self, RecentReads};
 use crate::members::{self, new_name};
 use crate::steps::Steps;
@@ -75,9 +76,15 @@ pub(crate) async fn remove(context: &Context<'_>, name: &str) -> Result<ApiRespo
         Refusal::unless_accepted(&force, findings(context, &group).await?)?;
     }
 
+    let running = RunningSettings::load(worker).await;
     // That route removes the entries too.
     steps.delete(&path).await?;
-    respond(&REMOVE_GROUP, &GroupResult { group: shown, unchanged: false })
+
+    let mut response = respond(&REMOVE_GROUP, &GroupResult { group: shown, unchanged: false })?;
+    for note in running.stopped(context).await {
+        response.warn_in_header(&note);
+    }
+    Ok(response)
 }
 
 fn describe(worker: &Worker, group: &Group) -> Result<GroupSummary, Refusal> {

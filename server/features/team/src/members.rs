@@ -1,6 +1,7 @@
 //! The parts that people and machines share: their entity, their description, and changes of their rights.
 
 pub(crate) mod administrators;
+pub(crate) mod authors;
 pub(crate) mod harm;
 pub(crate) mod lifecycle;
 pub(crate) mod new_name;
@@ -34,6 +35,7 @@ use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
+use self::authors::RunningSettings;
 use self::rights::ADMIN_POLICY;
 pub(crate) use self::rights::{Holder, RightsChange};
 use crate::steps::{Steps, text};
@@ -106,7 +108,12 @@ pub(crate) async fn change(
         steps.require(Operation::Update, &format!("identity/entity/id/{}", entity.to_uuid()))?;
     }
 
+    let takes_away = !wanted.leave.is_empty() || wanted.admin == Some(false);
+    let running = if takes_away { Some(RunningSettings::load(context.worker).await) } else { None };
     rights.apply(&mut steps, entity).await?;
+    if let Some(running) = running {
+        steps.notes.extend(running.stopped(context).await);
+    }
     if let Some(mark) = wanted.passes_on {
         context.write_step(|draft| passes_on::set(draft, entity, mark)).await?;
     }

@@ -106,6 +106,7 @@ fn describe(worker: &Worker, party: &Party) -> Result<MemberAccess, Refusal> {
     let status = match member.invited_until {
         _ if member.blocked => "blocked",
         Some(_) => "invited",
+        None if member.logins.is_empty() => "no login",
         None => "active",
     };
     let second_factor = match member.second_factor {

@@ -16,6 +16,7 @@ use keyward_wire::response::ApiResponse;
 use super::rule::{self, Rule, Selection};
 use super::target::{self, Target};
 use super::{draft, entries_of, is_at, principal_named, reason, require_read};
+use crate::members::authors::RunningSettings;
 use crate::steps::Steps;
 
 pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -40,7 +41,9 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
         let label = format!("{} {} {}", entry.who, entry.level.name(), entry.path);
         context.name_object(REMOVE_ACCESS.declaration.path, &label);
         let changes: Vec<_> = found.iter().map(|entry| draft::remove(&entry.document)).collect();
+        let running = RunningSettings::load(context.worker).await;
         pending = draft::apply(&mut steps, &changes, &reason("remove", entry, wanted.reason.as_deref())).await?;
+        steps.notes.extend(running.stopped(context).await);
         entry.clone()
     } else {
         absent_entry(&mut steps, &wanted, principal, &own)?

@@ -25,6 +25,8 @@ pub(super) struct Roster {
     pub(super) parties: Vec<Known>,
     /// The entries in force, without those whose holder is gone.
     pub(super) entries: Vec<StoredEntry>,
+    /// The entries of groups and entities that were deleted.
+    pub(super) orphans: Vec<StoredEntry>,
     /// The rules from which they were read.
     pub(super) rules: Arc<ActiveRules>,
     pub(super) notes: Vec<String>,
@@ -59,6 +61,7 @@ impl Roster {
             directory,
             parties: Vec::new(),
             entries,
+            orphans: Vec::new(),
             rules,
             notes,
             by_id: HashMap::new(),
@@ -84,7 +87,14 @@ impl Roster {
         for entry in &mut roster.entries {
             entry.holder = merged.get(&entry.holder).copied().unwrap_or(entry.holder);
         }
-        roster.entries.retain(|entry| roster.by_id.contains_key(&entry.holder));
+        for entry in std::mem::take(&mut roster.entries) {
+            if roster.by_id.contains_key(&entry.holder) {
+                roster.entries.push(entry);
+            } else if names::of_id(worker, entry.holder)?.is_none() {
+                roster.orphans.push(entry);
+            }
+            consume_budget().await;
+        }
         Ok(roster)
     }
 

@@ -73,6 +73,12 @@ impl Planner<'_, '_> {
             consume_budget().await;
             lacking.extend(roster.get(key.0).map(|known| self.holder_of(known)).zip(EntryEdit::removal(same)));
         }
+        for entry in &roster.orphans {
+            // The kind of a deleted holder is not known, and that of a person adds no word to the sentence.
+            let name = format!("id:{}", entry.holder);
+            let holder = Holder { id: entry.holder, name, kind: Kind::Person, is_ended: true };
+            lacking.extend(EntryEdit::removal(&[entry]).map(|edit| (holder, edit)));
+        }
         lacking.order_by(|one, other| (&one.0.name, &one.1.path).cmp(&(&other.0.name, &other.1.path)));
         for (holder, edit) in lacking {
             self.change_entry(&holder, edit);

@@ -15,12 +15,12 @@ use tokio::task::coop::consume_budget;
 use super::{Action, Gain, Planner};
 use crate::file::roster::Known;
 use crate::file::text::{TeamFile, at_line};
+use crate::members::authors::ROTATING;
 use crate::members::roles::Role;
 use crate::members::{administrators, harm};
 
 const READING: &[Level] = &[Level::Read, Level::Write];
 const USING: &[Level] = &[Level::Use];
-const ROTATING: &[Level] = &[Level::Rotate, Level::Write];
 
 /// Entries, by holder and path.
 #[derive(Clone, Default)]
