@@ -314,3 +314,19 @@ fn set_starts_a_deleted_environment_anew_and_keeps_the_way_back() {
     assert_eq!(home.out("history -version=1 A"), "a");
     assert!(home.out("environments restore dev").contains("is not deleted"));
 }
+
+#[test]
+fn a_new_start_does_not_erase_the_way_back_unasked() {
+    let home = shop();
+    home.out("kv metadata patch -max-versions=1 secret/dev/shop");
+    home.out("environments delete dev");
+
+    let refusal = home.run("set A=new").expect(1).err;
+    assert!(refusal.contains("-force=erases"), "{refusal}");
+    home.out("environments restore dev");
+    assert_eq!(data(&home, "dev/shop"), json!({"A": "a", "B": "b"}));
+
+    home.out("environments delete dev");
+    let forced = home.run("set -force=erases A=new").expect(0).err;
+    assert!(!forced.contains("adds its former variables"), "{forced}");
+}

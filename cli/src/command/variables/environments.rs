@@ -1,6 +1,6 @@
 //! `environments`: lists, deletes and restores the environments of an application.
 
-mod change;
+pub(super) mod change;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,6 +11,7 @@ use keyward_api::variables::{BulkEdit, Existing, VariableEdit};
 use keyward_model::text::{printable, quoted};
 use serde_json::Value;
 
+use super::environments::change::version_before_new_start;
 use super::{Conflicts, Writing, require_names};
 use crate::command::Session;
 use crate::error::CliError;
@@ -111,6 +112,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     update::edit_each(session, &project.client, &edits, own, &force)?;
 
     for (secret, _) in edits.iter().filter(|(_, edit)| edit.recreate) {
+        if matches!(version_before_new_start(&project.client, secret), Ok(None)) {
+            continue;
+        }
         let name = quoted(&printable(&secret.name()));
         session.output.hint(&format!(
             "note: {name} was deleted, and starts anew; `keyward environments restore {name}` adds its former variables"

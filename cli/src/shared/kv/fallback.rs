@@ -52,7 +52,8 @@ pub(crate) fn edit_each(
 /// value is found.
 pub(crate) fn losses(secret: &SecretPath, before: &Data, after: &Data, remedy: &str) -> Option<Finding> {
     let is_emptied = |key: &String, old: &Value| {
-        after.get(key).is_some_and(|new| new == "") && old.as_str().is_some_and(|text| !text.is_empty())
+        after.get(key).and_then(Value::as_str).is_some_and(|text| text.trim().is_empty())
+            && old.as_str().is_some_and(|text| !text.trim().is_empty())
     };
     let dropped: Vec<_> = before.keys().filter(|key| !after.contains_key(*key)).cloned().collect();
     let emptied: Vec<_> = before.iter().filter(|(key, old)| is_emptied(key, old)).map(|(key, _)| key.clone()).collect();

@@ -43,6 +43,7 @@ fn a_write_drops_and_empties_no_key() {
             "keyward kv patch -method=rw secret/a C=",
         ),
         of_secret(both, "true | keyward kv patch secret/a TOKEN=-", empties, "echo 1 | keyward kv patch secret/a D=-"),
+        of_secret(both, "keyward kv patch secret/a 'TOKEN=  '", empties, "keyward kv patch secret/a 'E= '"),
         of_secret(both, "keyward set -secret=secret/a TOKEN=", empties, "keyward set -secret=secret/a C="),
         of_secret(&less, "keyward write secret/data/a @a.json", drops, "keyward write secret/data/new @a.json"),
         of_secret(
@@ -317,13 +318,32 @@ fn a_moved_mount_gets_no_new_readers() {
             harmless: "keyward secrets move one-trial one-new",
         },
         Case {
-            prepare: &prepare("two", r#"echo 'path "two-open/*" { policy = "read" }' | keyward policy write open -"#),
+            prepare: &prepare(
+                "two",
+                r#"echo 'path "two-open/*" { policy = "read" }' | keyward policy write open -
+                keyward token create -policy=open"#,
+            ),
             harmful: "keyward secrets move two two-open",
             refusal: "the ACL policy `open`",
             state: "keyward kv list two",
             harmless: "keyward secrets move two-trial two-new",
         },
     ]);
+}
+
+#[test]
+fn a_move_that_exposes_nothing_needs_no_flag() {
+    crate::credentials::script(
+        r#"for path in empty full; do keyward secrets enable -path=$path kv-v2; done
+        keyward kv put full/pay PASSWORD=right-4Rk9
+        echo 'path "held/*" { policy = "read" }' | keyward policy write held -
+        echo 'path "unheld/*" { policy = "read" }' | keyward policy write unheld -
+        keyward token create -policy=held
+
+        keyward secrets move full unheld
+        fails 1 keyward secrets move unheld held
+        keyward secrets move empty held"#,
+    );
 }
 
 #[test]

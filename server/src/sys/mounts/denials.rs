@@ -4,15 +4,19 @@
 //! one. ACL denials and access entries that name only the old path are harm, of which Vault's clients are warned.
 //! Access that already names the new path opens the mount's secrets to new readers.
 
+use std::sync::Arc;
+
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_cedar::{Action, Compiled};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
 use keyward_model::text::listed;
 use keyward_policy::Capabilities;
+use keyward_secrets::store::{Audience, SecretStore};
 
 /// Returns the harm to denials and entries that name only the mount's present path.
 ///
@@ -57,10 +61,15 @@ pub(super) fn check_move(tables: &Tables, mount: &Mount, to: &str) -> Result<Vec
 }
 
 /// The harm of entries and ACL policies that let somebody read below `to`, and not below the mount's present path.
-pub(super) fn new_readers(tables: &Tables, mount: &Mount, to: &str) -> Vec<Finding> {
+pub(super) async fn new_readers(
+    worker: &Worker,
+    tables: &Tables,
+    mount: &Arc<Mount>,
+    to: &str,
+) -> Result<Vec<Finding>, Refusal> {
     // Taking a move back gives the secrets to their former readers.
-    if mount.moves.last().is_some_and(|moved| moved.from == to) {
-        return Vec::new();
+    if mount.moves.last().is_some_and(|moved| moved.from == to) || SecretStore::is_empty_mount(worker, mount).await? {
+        return Ok(Vec::new());
     }
 
     let from = mount.path.as_str();
@@ -85,11 +94,15 @@ pub(super) fn new_readers(tables: &Tables, mount: &Mount, to: &str) -> Vec<Findi
         }
     }
     if !names.is_empty() {
+        let held = Audience::held_policies(worker).await?;
+        names.retain(|name| held.contains(name));
+    }
+    if !names.is_empty() {
         names.sort_unstable();
         let remedy = format!("choose another path, or first change the ACL policy {}", listed(names));
         findings.push(exposure("ACL policies").remedy(remedy));
     }
-    findings
+    Ok(findings)
 }
 
 /// The harm to ACL denials if the secrets of a KV version 1 mount get their paths of version 2.

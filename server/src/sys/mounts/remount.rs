@@ -49,7 +49,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
         let accepted = context.request.accepted();
         if !accepted.is_all() {
             if mount.has_secrets() {
-                findings.extend(denials::new_readers(&tables, mount, &to));
+                findings.extend(Box::pin(denials::new_readers(context.worker, &tables, mount, &to)).await?);
             }
             findings.extend(Box::pin(harm::of_move(context, mount)).await?);
             Refusal::unless_accepted(&accepted, findings)?;

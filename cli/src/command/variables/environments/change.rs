@@ -204,7 +204,7 @@ fn programs(client: &Client, secret: &SecretPath) -> Option<BTreeSet<String>> {
 }
 
 /// The last version that was deleted while it was current, and can be brought back.
-fn version_before_new_start(client: &Client, secret: &SecretPath) -> Result<Option<u64>, CliError> {
+pub(crate) fn version_before_new_start(client: &Client, secret: &SecretPath) -> Result<Option<u64>, CliError> {
     let Some(response) = client.get(&secret.below("metadata"), &[])? else { return Ok(None) };
     let SecretMetadata { versions } = response.parse_data()?;
 

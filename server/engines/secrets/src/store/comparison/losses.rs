@@ -10,6 +10,7 @@ use keyward_model::text::{listed, quoted};
 
 use super::Comparison;
 use super::values::one;
+use crate::store::edit::removed_version;
 use crate::store::{Period, SecretStore};
 
 /// The danger of a new `delete_version_after`.
@@ -26,6 +27,14 @@ impl Comparison<'_> {
         if !self.before.is_known && matches!(self.change, Change::Destroy(_) | Change::Remove) {
             let text = format!("this may erase the current values of {name}, which its store does not show");
             return vec![self.finding(HarmKind::Erases, text)];
+        }
+        if self.prunes_deleted_version() {
+            let text = format!("{name} keeps too few versions, so a new start would erase its deleted values for good");
+            let remedy = format!(
+                "first run `keyward environments restore {name}`, or keep more versions with \
+                 `keyward kv metadata patch -max-versions=10 {name}`"
+            );
+            return vec![self.finding(HarmKind::Erases, text).remedy(remedy)];
         }
         if !self.ends_secret() || !self.is_permanent() || self.intent.is_move {
             return Vec::new();
@@ -152,6 +161,15 @@ impl Comparison<'_> {
     /// Whether readers got a value before, and get none now.
     fn ends_secret(&self) -> bool {
         self.before.served().is_some() && self.after.served().is_none()
+    }
+
+    /// Whether an edit starts a deleted secret anew, and its new version pushes out the one that an undelete needs.
+    fn prunes_deleted_version(&self) -> bool {
+        let number = self.before.record.current_number();
+        self.intent.edited.is_some()
+            && self.before.record.stored_version(number).is_some()
+            && self.after.record.stored_version(number).is_none()
+            && self.before.current().is_err_and(|refusal| removed_version(&refusal).is_some())
     }
 
     /// Whether no undelete brings back the version that was current.

@@ -246,7 +246,7 @@ pub(super) fn one(name: &str) -> String {
     listed([name.to_owned()])
 }
 
-/// Whether a value is what an unset variable or a failed pipe leaves.
+/// Whether a value is what an unset variable or a failed pipe leaves: nothing, or only white space.
 fn is_empty(value: Raw<'_>) -> bool {
-    matches!(value.text(), "null" | r#""""# | r#""\n""# | r#""\r\n""#)
+    value.text() == "null" || value.string().is_some_and(|text| text.trim().is_empty())
 }

@@ -101,6 +101,26 @@ impl Evidence {
 }
 
 impl Audience {
+    /// The ACL policies that a token, a user, a role, an entity or a group has. They stand in for the readers of a path
+    /// that has no mount yet, about which the evaluator cannot be asked.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn held_policies(worker: &Worker) -> Result<BTreeSet<String>, Refusal> {
+        let Population { directory, tokens } = Box::pin(Population::load(worker)).await?;
+        let mut held = BTreeSet::new();
+        for token in tokens.values().flatten() {
+            held.extend(token.policies.iter().cloned());
+        }
+        for member in directory.members.values().filter(|member| !member.entity.disabled) {
+            held.extend(member.entity.policies.iter().cloned());
+        }
+        for group in directory.groups.values() {
+            held.extend(group.policies.iter().cloned());
+        }
+        Ok(held)
+    }
+
     /// The finding if a credential arrives at the destination. `variable` is its name, if the caller may know that.
     pub fn exposure(&self, variable: Option<&str>) -> Option<Finding> {
         let newcomers = self.newcomers.as_ref()?;

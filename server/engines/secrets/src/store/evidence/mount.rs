@@ -1,4 +1,4 @@
-//! The values that the removal of a mount would erase.
+//! The values that the removal of a mount would erase, or that its move would expose.
 
 use std::sync::Arc;
 
@@ -13,6 +13,19 @@ use crate::store::{SearchPosition, SecretStore, Unexamined, is_kv1};
 const BATCH: usize = 256;
 
 impl SecretStore {
+    /// Whether the mount is known to have no secret, not even a deleted one.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub async fn is_empty_mount(worker: &Worker, mount: &Arc<Mount>) -> Result<bool, Refusal> {
+        if !mount.is_local() {
+            return Ok(false);
+        }
+        let Some(mut paths) = Self::paths_of(worker, mount) else { return Ok(false) };
+        let mut unexamined = Unexamined::default();
+        Ok(paths.next_batch(1, &mut unexamined).await?.is_none())
+    }
+
     /// Whether this server stores a secret of the mount that readers get. Another store keeps its secrets when its
     /// mount is removed.
     ///
