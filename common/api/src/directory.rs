@@ -118,6 +118,7 @@ pub struct Access {
     pub offline_copies: Vec<crate::offline::HeldCopy>,
     /// The starts from such copies that it has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub offline_starts: Option<crate::offline::Starts>,
 }
 
@@ -141,6 +142,7 @@ pub struct Right {
     pub last_used: Option<String>,
     /// How long `keyward run` may keep a copy of what it reads there, such as `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub offline: Option<String>,
 }
 

@@ -87,14 +87,18 @@ pub struct Finding {
     /// The kind.
     pub kind: HarmKind,
     /// The secret's path with its mount, if the finding is about one.
+    #[cfg_attr(test, schema(nullable = false))]
     pub secret: Option<String>,
     /// The variable, if the finding is about one and the caller may know its name.
+    #[cfg_attr(test, schema(nullable = false))]
     pub variable: Option<String>,
     /// A sentence that says what would be lost. It holds no value, and only names that the caller may know.
     pub text: String,
     /// The safe way, with its command. Evidence that changes by the second stands here too, so that the id stays.
+    #[cfg_attr(test, schema(nullable = false))]
     pub remedy: Option<String>,
     /// In `force`, this accepts just this finding. A refusal and a dry run have it.
+    #[cfg_attr(test, schema(nullable = false))]
     pub id: Option<String>,
 }
 
