@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
-use crate::shared::members::fetch;
+use crate::shared::members::{fetch, print_notes};
 use crate::shared::responses::all_pages;
 
 /// The `group` subcommands.
@@ -41,7 +41,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::Add { name } => {
             session.output.check_fields(&["name", "id"])?;
-            let GroupResult { group, unchanged } = client.call(&ADD_GROUP.with(&NewGroup { name: name.clone() }))?;
+            let GroupResult { group, unchanged, .. } =
+                client.call(&ADD_GROUP.with(&NewGroup { name: name.clone() }))?;
             let text =
                 if unchanged { format!("the group {name} already exists") } else { format!("added the group {name}") };
             session.output.print_result(&json!(group), &printable(&text))
@@ -55,10 +56,12 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Remove { name, force } => {
             let removed =
                 force.send(|it| client.find(&REMOVE_GROUP.at([name], &MemberRemoval { force: it.clone() })))?;
-            if removed.is_none() {
+            let Some(removed) = removed else {
                 return Err(CliError::Absent(printable(&format!("there is no group `{name}`")), None));
-            }
-            session.output.print_status(&printable(&format!("removed the group {name}, with its entries")))
+            };
+            session.output.print_status(&printable(&format!("removed the group {name}, with its entries")))?;
+            print_notes(session, &removed.notes);
+            Ok(())
         }
     }
 }

@@ -293,6 +293,7 @@ fn status(member: &Member) -> String {
     let labels = [
         member.admin.then_some("administrator"),
         member.auditor.then_some("auditor"),
+        member.planner.then_some("planner"),
         Some(state.as_str()),
         member.second_factor.map(|it| it.text()),
         member.needs_binding.then_some("bound tokens"),

@@ -129,9 +129,9 @@ pub struct MemberAccess {
     pub name: String,
     /// `person` or `machine`.
     pub kind: String,
-    /// `active`, `invited` or `blocked`.
+    /// `active`, `invited`, `blocked` or `no login`.
     pub status: String,
-    /// `administrator` and `auditor`, where they apply.
+    /// `administrator`, `auditor` and `planner`, where they apply.
     pub roles: Vec<String>,
     /// The groups that it is in directly.
     pub groups: Vec<String>,

@@ -35,6 +35,9 @@ pub struct Member {
     /// Whether it has the auditors' policy.
     #[serde(default)]
     pub auditor: bool,
+    /// Whether it has the planners' policy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planner: bool,
     /// The paths of its auth methods, such as `userpass`.
     pub logins: Vec<String>,
     /// The state of its second factor; null if it neither has nor needs one.
@@ -381,6 +384,8 @@ pub struct GroupResult {
     pub group: GroupSummary,
     /// Whether a group that was to be added existed already.
     pub unchanged: bool,
+    /// Side effects and warnings, to show to the caller.
+    pub notes: Vec<String>,
 }
 
 /// A person or machine after a change.
@@ -580,6 +585,7 @@ pub struct Entry {
     pub purposes: Vec<String>,
     /// How long `keyward run` may keep a copy for an outage, such as `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub offline: Option<String>,
 }
 

@@ -221,6 +221,7 @@ fn a_planner_only_reads_and_the_route_of_apply_gives_no_right_by_itself() {
         let root = Caller::with_team(worker).await;
         let review = root.machine("review").await;
         let wider = edited(&[("[access]\n", "[access]\nreview = [{ read = \"secret/prod/\" }]\n")]);
+        assert_eq!(root.get("sys/machines/review").await["planner"], true);
         assert_eq!(review.export().await, TEAM);
         assert_eq!(changes(&review.plan(&wider).await), ["let `review` read everything in secret/prod/"]);
         assert_eq!(review.send("POST", APPLY, json!({ "file": wider })).await.0, 403);

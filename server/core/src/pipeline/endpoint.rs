@@ -92,7 +92,7 @@ pub struct Endpoint {
     pub accepts_enrolment_token: bool,
     /// See [`Endpoint::PUBLISHED`].
     pub is_published: bool,
-    /// Whether every tenant has this route, which an engine adds below `sys/`.
+    /// Whether every tenant has this route below `sys/`, even if the list of the tenants' paths lacks it.
     pub serves_every_tenant: bool,
     /// Whether it serves diagnosis or takes access away. It then works while audit sinks stop the server and on a node
     /// with weaker enforcement settings, and may write on a full disk.

@@ -59,7 +59,7 @@ pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     let group = subjects::group_named(&mut Applied::of(worker)?, &name)?.ok_or(Refusal::Absent)?;
-    respond(&ADD_GROUP, &GroupResult { group: describe(worker, &group)?, unchanged })
+    respond(&ADD_GROUP, &GroupResult { group: describe(worker, &group)?, unchanged, notes: Vec::new() })
 }
 
 pub(crate) async fn remove(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -80,11 +80,8 @@ pub(crate) async fn remove(context: &Context<'_>, name: &str) -> Result<ApiRespo
     // That route removes the entries too.
     steps.delete(&path).await?;
 
-    let mut response = respond(&REMOVE_GROUP, &GroupResult { group: shown, unchanged: false })?;
-    for note in running.stopped(context).await {
-        response.warn_in_header(&note);
-    }
-    Ok(response)
+    let notes = running.stopped(context).await;
+    respond(&REMOVE_GROUP, &GroupResult { group: shown, unchanged: false, notes })
 }
 
 fn describe(worker: &Worker, group: &Group) -> Result<GroupSummary, Refusal> {

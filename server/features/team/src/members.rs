@@ -26,7 +26,7 @@ use keyward_core::pipeline::names::{self, KIND_KEY, Kind, Login, Party};
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::pipeline::subject::auth_mount_name;
-use keyward_core::pipeline::team::AUDITOR_POLICY;
+use keyward_core::pipeline::team::{AUDITOR_POLICY, PLANNER_POLICY};
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -267,6 +267,7 @@ pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal
         let identity = worker.identity_of(id)?;
         member.admin = identity.policies.iter().any(|policy| policy == ADMIN_POLICY);
         member.auditor = identity.policies.iter().any(|policy| policy == AUDITOR_POLICY);
+        member.planner = identity.policies.iter().any(|policy| policy == PLANNER_POLICY);
         member.passes_on = passes_on::is_set(worker, id)?;
         member.second_factor = mfa::second_factor(worker, id)?;
         let state = &mut Applied::of(worker)?;

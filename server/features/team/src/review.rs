@@ -102,7 +102,11 @@ fn removed_holders(worker: &Worker) -> Result<Vec<String>, Refusal> {
 /// The columns that all rows of a member share.
 fn describe(worker: &Worker, party: &Party) -> Result<MemberAccess, Refusal> {
     let member = members::describe(worker, party)?;
-    let roles = [member.admin.then_some("administrator"), member.auditor.then_some("auditor")];
+    let roles = [
+        member.admin.then_some("administrator"),
+        member.auditor.then_some("auditor"),
+        member.planner.then_some("planner"),
+    ];
     let status = match member.invited_until {
         _ if member.blocked => "blocked",
         Some(_) => "invited",

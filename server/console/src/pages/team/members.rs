@@ -83,6 +83,7 @@ pub(super) fn badges(member: &Member, now: Timestamp) -> Vec<Badge> {
     let all = [
         member.admin.then_some(("info", "administrator")),
         member.auditor.then_some(("info", "auditor")),
+        member.planner.then_some(("info", "planner")),
         member.blocked.then_some(("bad", "blocked")),
         invitation,
     ];
