@@ -145,6 +145,21 @@ fn put_and_patch_leave_the_project_able_to_start() {
 }
 
 #[test]
+fn import_and_rollback_leave_the_project_able_to_start() {
+    let home = shop();
+    home.write("dev.json", r#"{"shop": {"A": "a", "B": "b", "URL": "${B}"}}"#);
+    breaks(&home, "kv import -overwrite secret/dev dev.json");
+
+    home.out("kv import -overwrite -force=breaks secret/dev dev.json");
+    home.out("set URL=repaired");
+    breaks(&home, "kv rollback -version=2 secret/dev/shop");
+    assert_eq!(home.out("run -- printenv URL"), "repaired\n");
+
+    home.out("kv rollback -force=breaks -version=2 secret/dev/shop");
+    assert_eq!(data(&home, "dev/shop")["URL"], "${B}");
+}
+
+#[test]
 fn a_shared_secret_is_checked_in_every_environment_or_names_the_others() {
     let home = shop();
     home.out("kv put secret/common HOST=h PORT=1");
@@ -165,8 +180,11 @@ fn one_variable_does_not_start_a_deleted_production_anew() {
     home.out("kv put secret/prod/shop A=1 B=2");
     home.out("environments delete prod");
 
-    let refusal = home.run("set -environment=prod RELEASE=42").expect(1).err;
-    assert!(refusal.contains("`keyward environments restore secret/prod/shop`"), "{refusal}");
+    home.write("part.env", "A=3\n");
+    for line in ["set -environment=prod RELEASE=42", "set -environment=prod @part.env", "copy dev prod A"] {
+        let refusal = home.run(line).expect(1).err;
+        assert!(refusal.contains("`keyward environments restore secret/prod/shop`"), "{line}: {refusal}");
+    }
     home.write("all.env", "A=3\nB=4\n");
     home.out("set -environment=prod @all.env");
     assert_eq!(data(&home, "prod/shop"), json!({"A": "3", "B": "4"}));

@@ -4,6 +4,7 @@ use clap::Args;
 use keyward_api::bulk_operations::BulkSet;
 use keyward_api::kv::WriteOptions;
 use keyward_api::outcome::{Accepted, Finding, HarmKind};
+use keyward_api::projects::ProjectLines;
 use keyward_api::{Nullable, SecretData, SecretJson};
 use keyward_model::text::printable;
 use keyward_providers::yaml::Numbers;
@@ -17,6 +18,7 @@ use crate::error::CliError;
 use crate::shared::confirm::{self, Force};
 use crate::shared::kv::folder::{self, Data, Omissions, Version, differing};
 use crate::shared::kv::{fallback, operation, outcome, previous};
+use crate::shared::project::lines;
 use crate::terminal::input;
 
 /// Arguments of `kv import`.
@@ -75,7 +77,9 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
 
     entries.retain(|entry| !entry.is_unchanged());
     let force = arguments.force.clone().in_preview(arguments.dry_run);
-    let mut findings = judge(&client, &mut entries)?;
+    let names: Vec<_> = entries.iter().map(|entry| entry.secret.name()).collect();
+    let projects = lines::using(session, &names);
+    let mut findings = judge(&client, &projects, &mut entries)?;
     if !(arguments.overwrite || arguments.yes) && entries.iter().any(|entry| entry.current.data.is_some()) {
         let finding = Finding::new(HarmKind::Drops, "this would replace secrets that have other values");
         findings.push(finding.remedy("-overwrite allows that"));
@@ -108,7 +112,7 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
 }
 
 /// The findings of all writes: the server's where it has a dry run for the secret, and otherwise the lost values.
-fn judge(client: &Client, entries: &mut [Entry]) -> Result<Vec<Finding>, CliError> {
+fn judge(client: &Client, projects: &[ProjectLines], entries: &mut [Entry]) -> Result<Vec<Finding>, CliError> {
     let with_uri = |(index, entry): (usize, &Entry)| Some((index, operation::uri(client, &entry.secret)?));
     let uris: Vec<_> = entries.iter().enumerate().filter_map(with_uri).collect();
     let writes = uris.iter().map(|(index, uri)| BulkSet {
@@ -116,7 +120,7 @@ fn judge(client: &Client, entries: &mut [Entry]) -> Result<Vec<Finding>, CliErro
         value: SecretJson::of(&Value::Object(entries[*index].data.clone())),
         expected_version: Nullable::Present(None),
     });
-    let previews = operation::preview(client, writes)?;
+    let previews = operation::preview(client, projects, writes)?;
 
     let mut findings = Vec::new();
     for ((index, _), preview) in uris.iter().zip(previews) {

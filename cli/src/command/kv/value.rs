@@ -116,7 +116,7 @@ fn confirm(
 }
 
 /// The server's findings, from the dry run of the write. If that fails, the write itself is still judged.
-fn findings_of_put(
+pub(super) fn findings_of_put(
     client: &Client,
     secret: &SecretPath,
     projects: &[ProjectLines],

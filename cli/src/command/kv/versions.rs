@@ -3,13 +3,13 @@
 use clap::Args;
 use keyward_api::bulk_operations::{BulkDelete, BulkDestroy, BulkOperation, BulkRequest, BulkRollback};
 use keyward_api::kv::SecretVersion;
-use keyward_api::outcome::{Accepted, Finding};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Reference};
 use serde_json::json;
 
-use super::value::written;
+use super::value::{findings_of_put, written};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
@@ -229,6 +229,14 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", location.name());
         return Err(gone("is deleted", Some(undo)));
     };
+
+    // Vault's paths take no project, so a dry run asks whether it will still start. The write finds all other harm.
+    let projects = lines::using(session, &[location.name()]);
+    if !projects.is_empty() {
+        let mut findings = findings_of_put(&read, &location, &projects, data.expose(), Some(cas));
+        findings.retain(|finding| finding.kind == HarmKind::Breaks);
+        arguments.force.confirm(findings)?;
+    }
 
     // Check-and-set refuses the rollback if somebody has written since the read above.
     let body = json!({"data": input::redact_in_dry_run(data.expose().clone()), "options": {"cas": cas}});

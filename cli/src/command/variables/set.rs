@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::Args;
-use keyward_api::applications::{Pattern, stage};
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::rotations::{Alphabet, Generator};
 use keyward_api::variables::{BulkEdit, Existing, VariableEdit};
@@ -88,9 +87,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         project.note_write(session, secret, false);
     }
     let mut own = project.review(session);
-    if imported.is_empty() {
-        own.extend(writes.iter().filter(|(_, (_, edit))| edit.recreate).filter_map(|(name, _)| partial_restart(name)));
-    }
 
     if let [name] = arguments.variables.as_slice()
         && !(arguments.generate || has_value(name))
@@ -157,17 +153,6 @@ impl Arguments {
         values.extend(bare.into_iter().map(|name| (name.clone(), Value::Null)));
         Ok((values, imported))
     }
-}
-
-/// A job that sets one variable must not make a deleted production start, or restart under `-watch`, without the others.
-fn partial_restart(secret: &str) -> Option<Finding> {
-    let (_, environment) = Pattern::of_usual(secret)?;
-    (stage(environment) >= stage("prod")).then(|| {
-        let name = printable(secret);
-        let text = format!("{name} is deleted, so its programs would start with only these variables");
-        let remedy = format!("`keyward environments restore {}` brings the others back", quoted(&name));
-        Finding::new(HarmKind::Mistake, text).secret(secret.to_owned()).remedy(remedy)
-    })
 }
 
 fn ask(name: &str) -> Result<Value, CliError> {

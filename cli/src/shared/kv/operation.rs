@@ -99,18 +99,11 @@ pub(crate) fn findings_with(
     projects: &[ProjectLines],
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
 ) -> Result<Vec<Finding>, CliError> {
-    Ok(preview_with(client, projects, operations)?.into_iter().flatten().flatten().collect())
+    Ok(preview(client, projects, operations)?.into_iter().flatten().flatten().collect())
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
 pub(crate) fn preview(
-    client: &Client,
-    operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
-) -> Result<Vec<Option<Vec<Finding>>>, CliError> {
-    preview_with(client, &[], operations)
-}
-
-fn preview_with(
     client: &Client,
     projects: &[ProjectLines],
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
