@@ -44,7 +44,7 @@ pub use self::holder::hold_files;
 pub use self::login::{IssuedToken, Login};
 pub use self::mapping::{Mapping, without_overridden};
 pub use self::offline::OfflineCopy;
-pub use self::offline::outage::{is_outage, unless_down};
+pub use self::offline::outage::is_outage;
 pub use self::project::{ENVIRONMENT_MARK, OVERRIDES_VARIABLE, Project};
 use self::proxy::Proxy;
 pub use self::proxy::{BaseUrl, Format, Use, Uses, find_user};

@@ -14,7 +14,6 @@ mod store;
 
 use std::path::PathBuf;
 
-use keyward_agent::run::unless_down;
 use keyward_api::error::Code;
 use keyward_api::token::TokenInfo;
 use keyward_api::{Envelope, Hidden, parse};
@@ -322,14 +321,15 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     }
 
     let first = session.client_with(None)?.with_mfa(&codes.named)?;
-    let response = match attempt.method.as_str() {
-        "oidc" => browser::browser_login(session, &first, attempt),
-        _ if session.has_usable_copy() => {
+    let copy = session.usable_copy().cloned();
+    let response = match (attempt.method.as_str(), copy) {
+        ("oidc", _) => browser::browser_login(session, &first, attempt),
+        (_, Some(copy)) => {
             let (path, body) = (attempt.path.clone(), attempt.body.clone());
             let send = move || first.put(&path, &body).map(|response| response.body);
-            unless_down(&client.plain(), send).map_err(CliError::from)
+            copy.unless_down(&client.plain(), send).map_err(CliError::from)
         }
-        _ => first.put(&attempt.path, &attempt.body).map(|response| response.body).map_err(CliError::from),
+        (_, None) => first.put(&attempt.path, &attempt.body).map(|response| response.body).map_err(CliError::from),
     };
     let response = response.map_err(|error| failure::explain(&client.plain(), attempt, error))?;
     match outcome(&response) {

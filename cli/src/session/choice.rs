@@ -1,10 +1,10 @@
 //! Chooses the server of a command: by flag, variable, project or last login, else the one on this machine.
 
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyward_model::text::{printable, quoted};
-use keyward_sdk::{Error, Setting, first_to_accept, parse_address};
+use keyward_sdk::{Client, Error, Setting, first_to_accept, parse_address};
 
 use super::Session;
 use super::env::{DEFAULT_ADDRESS, has_addresses, probe};
@@ -121,14 +121,24 @@ impl Session {
         let mut reachable = std::iter::from_fn(move || take_reachable(&mut all));
         if self.further_nodes().is_empty() && !self.needs_healthy_node {
             let nearest = || reachable.next().unwrap_or(first);
-            return if self.has_usable_copy() {
+            return if self.usable_copy().is_some() {
                 self.choice.serving_node.get_or_init(nearest).clone()
             } else {
                 nearest()
             };
         }
         let find = || {
-            let Some(nearest) = reachable.next() else { return first };
+            let began = Instant::now();
+            let nearest = reachable.next();
+            if let Some(copy) = self.usable_copy() {
+                let nearest = nearest.unwrap_or(first);
+                let others = self.addresses().into_iter().filter(|node| *node != nearest);
+                let nodes = std::iter::once(nearest.clone()).chain(others);
+                let probes = nodes.filter_map(|node| self.anonymous_at(&node).map(|client| (node, client)));
+                return copy.first_healthy(began, probes).unwrap_or(nearest);
+            }
+
+            let Some(nearest) = nearest else { return first };
             // During an election, no node is healthy, but each waits for the new leader.
             std::iter::once(nearest.clone()).chain(reachable).find(|node| self.is_healthy(node)).unwrap_or(nearest)
         };
@@ -232,15 +242,15 @@ impl Session {
     }
 
     fn is_healthy(&self, node: &Setting) -> bool {
+        self.anonymous_at(node).is_some_and(|client| client.get("sys/health", &[("standbyok", "true")]).is_ok())
+    }
+
+    fn anonymous_at(&self, node: &Setting) -> Option<Client> {
         if !self.may_connect_again() {
-            return false;
+            return None;
         }
-        let Ok(client) = self.client_at(node.clone(), None, None) else { return false };
-        let anonymous = probe(&client, &node.value, client.target().trust.clone(), None);
-        if self.has_usable_copy() {
-            return anonymous.is_some_and(|client| client.has_healthy_node(PROBE_TIMEOUT));
-        }
-        anonymous.is_some_and(|client| client.get("sys/health", &[("standbyok", "true")]).is_ok())
+        let client = self.client_at(node.clone(), None, None).ok()?;
+        probe(&client, &node.value, client.target().trust.clone(), None)
     }
 }
 

@@ -7,9 +7,9 @@ use super::env::normalise;
 use super::machine::AutoLogin;
 
 impl Session {
-    /// Whether `run` could start from its copy, and so must not wait long for silent nodes.
-    pub(crate) fn has_usable_copy(&self) -> bool {
-        self.offline.as_ref().is_some_and(OfflineCopy::is_usable)
+    /// The copy from which `run` could start. With one, nothing waits long for silent nodes.
+    pub(crate) fn usable_copy(&self) -> Option<&OfflineCopy> {
+        self.offline.as_ref().filter(|copy| copy.is_usable())
     }
 
     /// `None` for a login that can have no copy: a token in a variable or in another program's file, or a machine that

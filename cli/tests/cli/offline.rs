@@ -385,6 +385,28 @@ fn the_login_in_the_lines_of_a_machine_with_a_copy_does_not_wait_for_a_silent_se
 }
 
 #[test]
+fn silent_nodes_are_asked_together_and_a_healthy_one_among_them_serves() {
+    let mut team = Team::new();
+    let mut shop = team.machine("shop", "7d");
+    let (addresses, nodes): (Vec<_>, Vec<_>) = (0..5).map(|_| Proxy::start(&team.address, SILENCE)).unzip();
+    shop.variables[0].1 = addresses.join(",");
+    shop.variables.push(("KEYWARD_AUTO_LOGIN", "true".into()));
+    shop.run(&SHOW).expect(0);
+
+    team.put(SECOND);
+    for node in &nodes {
+        node.is_down.store(true, SeqCst);
+    }
+    let began = Instant::now();
+    assert_eq!(shop.run(&SHOW).expect(0).out.trim(), FIRST);
+    // It takes less than three seconds on an idle machine.
+    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
+
+    nodes[1].is_down.store(false, SeqCst);
+    assert_eq!(shop.run(&SHOW).expect(0).out.trim(), SECOND);
+}
+
+#[test]
 fn the_404_of_a_proxy_deletes_no_copy_of_a_machine() {
     let mut team = Team::new();
     let mut shop = team.machine("shop", "7d");

@@ -68,11 +68,11 @@ impl Login {
     /// # Errors
     /// The login fails.
     pub fn start(mut self) -> Result<Self, Error> {
-        if !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
+        let Some(copy) = self.copy.clone().filter(OfflineCopy::is_usable) else {
             return self.send().map(|()| self);
-        }
+        };
         let client = self.client.plain();
-        outage::unless_down(&client, move || self.send_to_any_node().map(|()| self))
+        copy.unless_down(&client, move || self.send_to_any_node().map(|()| self))
     }
 
     /// The copy is only for the time in which no node can serve. After each failure, the client moves to the next one.

@@ -14,7 +14,8 @@ mod store;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use keyward_api::Hidden;
 use keyward_api::offline::{NewCopy, Permits, Report};
@@ -46,6 +47,9 @@ pub struct OfflineCopy {
     /// A machine has none, since it logs in again when its token ends.
     login: Option<StoredLogin>,
     is_usable: bool,
+    /// The beginning of a search that found no healthy node. Clones share it, so that a command waits only once.
+    #[serde(skip)]
+    down_since: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The state of the copy after a read.
@@ -62,7 +66,7 @@ impl OfflineCopy {
     /// The copy of a stored login with this key, in `folder`. Its token was issued with the end `until`.
     pub fn of_person(folder: &Path, key: &Hidden, token: &str, until: Timestamp, tenant: &str) -> Self {
         let login = Some(StoredLogin { digest: store::digest(token), until });
-        Self { store: Store::new(folder, key, &[tenant]), login, is_usable: false }
+        Self { store: Store::new(folder, key, &[tenant]), login, is_usable: false, down_since: Arc::default() }
     }
 
     /// The copy of the AppRole in the variables that `find` looks up. Other logins have no lasting secret for a key.
@@ -78,6 +82,7 @@ impl OfflineCopy {
             store: Store::new(folder, &secret_id, &[server, tenant, role.expose()]),
             login: None,
             is_usable: false,
+            down_since: Arc::default(),
         })
     }
 

@@ -263,14 +263,14 @@ impl Source {
 
     /// At the start, a usable copy ends the wait for a server that is down.
     fn fetch(&self, wanted: &Wanted, is_start: bool) -> Result<Vec<Fetched>, Error> {
-        if !is_start || !self.copy.as_ref().is_some_and(OfflineCopy::is_usable) {
+        let Some(copy) = self.copy.as_ref().filter(|copy| is_start && copy.is_usable()) else {
             return Ok(fetch::all(&self.reader, self.purpose.as_deref(), wanted));
-        }
+        };
 
         let reader = self.reader.clone();
         let purpose = self.purpose.clone();
         let wanted = wanted.clone();
-        outage::unless_down(&self.reader, move || Ok(fetch::all(&reader, purpose.as_deref(), &wanted)))
+        copy.unless_down(&self.reader, move || Ok(fetch::all(&reader, purpose.as_deref(), &wanted)))
     }
 
     /// Returns a warning for the user.
