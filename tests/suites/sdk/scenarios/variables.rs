@@ -105,6 +105,12 @@ pub(super) fn variables(world: &mut World) {
 
 fn check(world: &World, client: Client, prefix: &str, login: &[(&'static str, String)], row: &Row<'_>) {
     let (name, given, beside, effect) = row;
+    // The Rust library runs in this process, whose system authorities a row cannot replace.
+    let is_in_process = matches!(client, Client::Library) && world.library == Library::Rust;
+    if is_in_process && matches!(effect, Effect::Succeeds) && beside.iter().any(|it| it.0 == "SSL_CERT_FILE") {
+        return;
+    }
+
     let login = login.iter().map(|(name, value)| (name.trim_start_matches("KEYWARD_"), value.clone()));
     let all = login.chain(beside.iter().cloned()).chain([("AUTO_LOGIN", "true".to_owned()), (*name, given.clone())]);
     // This variable stands for the authorities of the system.
