@@ -224,7 +224,10 @@ it('copies a secret, edits it as JSON, finds its missing key, renames and remove
   assert.match(await admin.refused('Remove'), /to confirm/);
   await inspect('remove');
   await fill(null, { confirm: 'secret/shop/live' });
-  await admin.submit('Remove');
+  assert.match(await admin.refused('Remove'), /erases/);
+  assert.equal(await root.status('GET', 'secret/metadata/shop/live'), 200);
+  await admin.button('Force it').click();
+  await admin.page.getByText('secret/shop/live is removed.').first().waitFor();
   assert.equal(await root.status('GET', 'secret/metadata/shop/live'), 404);
 });
 
