@@ -118,7 +118,7 @@ fn a_later_run_of_a_rotation_asks_for_the_same_approval() {
     run(r#"
 $ echo 'path "*" { policy = "sudo" }' | keyward policy write everything -
 $ keyward token create -orphan -policy=everything -field=token > admin.token
-$ keyward write -f auth/token/revoke-self
+$ keyward write -f -force=locks-out auth/token/revoke-self
 $ KEYWARD_TOKEN=$(cat admin.token) keyward approvals enable -force
 $ for run in 1 2; do sleep 1; KEYWARD_TOKEN=$(cat admin.token) keyward pki rotate 2>&1 | grep -o 'ch_[0-9A-Z]*'; done | sort -u | wc -l
 1"#);
