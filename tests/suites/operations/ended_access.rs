@@ -117,7 +117,7 @@ fn a_lease_expires_with_the_last_entry_that_has_an_end() {
     let login = root.without_token().post("auth/approle/login", &credentials).expect(200).json();
     let mut web = root.with_token(login["auth"]["client_token"].as_str().unwrap());
 
-    let mut allow = |who: &str, until: Option<&str>| {
+    let mut allow = |who: &str, until: &str| {
         root.post("sys/access/allow", &json!({ "who": who, "level": "use", "path": "db/app", "until": until }))
             .expect(200);
     };
@@ -125,12 +125,12 @@ fn a_lease_expires_with_the_last_entry_that_has_an_end() {
         assert!((seconds - 100..=seconds).contains(&lease["lease_duration"].as_u64().unwrap()), "{seconds}: {lease}");
     };
 
-    allow("web", Some("600s"));
+    allow("web", "600s");
     let issued = web.get("db/creds/app").expect(200).json();
     assert_lasts(&issued, 600);
 
     let renewal = json!({ "lease_id": issued["lease_id"], "increment": "2h" });
-    for (who, until, seconds) in [("web", Some("700s"), 700), ("crew", Some("900s"), 900), ("crew", None, 7200)] {
+    for (who, until, seconds) in [("web", "700s", 700), ("crew", "900s", 900), ("crew", "never", 7200)] {
         allow(who, until);
         assert_lasts(&web.post("sys/leases/renew", &renewal).expect(200).json(), seconds);
     }

@@ -116,7 +116,8 @@ def an_administrator_removes_a_secret_without_reading_it(team):
     ida.accept(olga.run("keyward people add ida -admin"))
 
     ida.attempt(f"keyward kv get {path}").refused("may not read")
-    ida.run(f"keyward kv metadata delete -force=erases {path}")
+    olga.run(f"keyward kv delete {path}")
+    ida.run(f"keyward kv metadata delete {path}")
     olga.attempt(f"keyward kv metadata get {path}").refused("no secret")
 
     del team.secrets[path]

@@ -23,7 +23,8 @@ def a_password_stays_overdue_until_it_changes(team):
 
     olga.run(f"keyward rotate schedule delete {folder}")
     for name in ["old", "new"]:
-        olga.run(f"keyward kv metadata delete -force=erases {folder}{name}")
+        olga.run(f"keyward kv delete {folder}{name}")
+        olga.run(f"keyward kv metadata delete {folder}{name}")
 
 
 def a_folders_schedule_reports_the_url_that_it_skips(team):
@@ -41,7 +42,8 @@ def a_folders_schedule_reports_the_url_that_it_skips(team):
     eventually(lambda: olga.attempt("keyward doctor").shows("a schedule skips secrets"))
 
     olga.run(f"keyward rotate schedule delete {folder}")
-    olga.run(f"keyward kv metadata delete -force=erases {folder}url")
+    olga.run(f"keyward kv delete {folder}url")
+    olga.run(f"keyward kv metadata delete {folder}url")
 
 
 CHAPTERS = [a_password_stays_overdue_until_it_changes, a_folders_schedule_reports_the_url_that_it_skips]

@@ -27,14 +27,16 @@ def a_new_service_starts_with_the_command_of_its_unit(team):
     host.script(start.replace("/usr/local/bin/indexer", "printenv DB_PASSWORD")).succeeded().shows("s3cr3t")
 
     omar.run("keyward machine remove indexer")
-    omar.run("keyward kv metadata delete -force=erases secret/prod/indexer")
+    omar.run("keyward kv delete secret/prod/indexer")
+    omar.run("keyward kv metadata delete secret/prod/indexer")
 
 
 def a_developer_finds_who_changed_a_variable(team):
     yield 7
     follow(team.at_work("ann"), "secrets.md", "The history of one variable").shows(r"^STRIPE_KEY .* ann")
 
-    team.at_work("omar").run("keyward kv metadata delete -force=erases secret/dev/blog")
+    team.at_work("omar").run("keyward kv delete secret/dev/blog")
+    team.at_work("omar").run("keyward kv metadata delete secret/dev/blog")
 
 
 CHAPTERS = [a_new_service_starts_with_the_command_of_its_unit, a_developer_finds_who_changed_a_variable]

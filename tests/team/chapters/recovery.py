@@ -24,7 +24,8 @@ def a_removed_secret_comes_back(team):
         assert team.clock.now() >= moment_s
 
     eventually(has_passed)
-    olga.run(f"keyward kv metadata delete -force=erases {path}")
+    olga.run(f"keyward kv delete {path}")
+    olga.run(f"keyward kv metadata delete {path}")
     await_backup(olga)
 
     until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(moment_s))
