@@ -188,7 +188,7 @@ class Mfa(Case):
         self.assertIn("keyward mfa verify", self.terminal(f"{get} -non-interactive").end(2))
         self.assertIn("nothing was given", self.terminal(get).answer("code: ", "").end(1))
         put = "printf two | $keyward kv put secret/prod word=- -field=version > $HOME/out"
-        version = self.node.root.read("secret/metadata/prod")["data"]["current_version"]
+        version = self.node.write("secret/data/prod", data={"word": "earlier"})["data"]["version"]
         self.terminal(put).answer("code: ", code(key, 1)).end()
         self.assertEqual((self.stored("out"), self.shell(get)), (str(version + 1), "two"))
 
