@@ -189,8 +189,11 @@ fn run_binds_each_login_and_follows_events() {
 fn watch_logs_in_again_until_its_login_is_refused() {
     let mut machine = Machine::added_by(ADD_BOUND);
     machine.start(r#"keyward watch secret/; echo "ended with $?.""#);
+    // The watch may miss the first writes, and one that repeats a value is no change.
+    let mut writes = 0_u32;
     suite::wait_for("a first change", WAIT_MAX, || {
-        machine.admin("kv patch secret/hook key=new");
+        writes += 1;
+        machine.admin(&format!("kv patch secret/hook key=new{writes}"));
         suite::read(machine.home.path().join("output")).contains("secret/hook").then_some(())
     });
 

@@ -26,9 +26,10 @@ fn the_guide_example_and_the_other_steps_work_on_a_development_server() {
         Run::of(home.path(), &arguments, stdin, &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", token)])
     };
     let run = |line: &str| run_as("root", line, "");
-    for _ in 0..7 {
-        run("kv put SECRET key=old").expect(0);
+    for version in 1..7 {
+        run(&format!("kv put SECRET key=older{version}")).expect(0);
     }
+    run("kv put SECRET key=old").expect(0);
     run_as("root", "policy write web -", r#"path "secret/data/*" { capabilities = ["read"] }"#).expect(0);
     run("auth enable approle").expect(0);
     run("write auth/approle/role/web role_id=id bind_secret_id=false token_bound_cidrs=127.0.0.1 token_policies=web")
