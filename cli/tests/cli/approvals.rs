@@ -29,7 +29,7 @@ fn a_request_is_listed_shown_and_answered() {
         login.out.trim().to_owned()
     });
     shows(&alice, "approvals enable -force", 2, "keyward token revoke -mode=orphan -accessor ");
-    run("root", "write -f auth/token/revoke-self").expect(0);
+    run("root", "write -f -force=locks-out auth/token/revoke-self").expect(0);
     shows(&alice, "approvals enable -require-mfa=false -field=approvals", 0, "1");
     shows(&bob, "approvals list", 0, "no open requests");
 

@@ -166,7 +166,7 @@ fn a_search_of_a_folder_says_that_it_lacks_removed_secrets() {
     team.run("kv get secret/dev/misspelt").expect(2);
     assert_eq!(team.run("audit search -secret=secret/prod/").expect(0).err, "");
 
-    team.out("delete secret/metadata/prod/db");
+    team.out("delete -force=erases secret/metadata/prod/db");
     assert!(team.run("audit search -secret=secret/prod/").expect(0).err.contains("do not exist now"));
 }
 
@@ -244,9 +244,11 @@ fn namesakes(team: &Home) -> BTreeSet<String> {
     logins.push(format!("auth/approle/login role_id={role_id} secret_id={secret_id}"));
 
     let mut entities = BTreeSet::new();
-    for login in logins {
+    for (number, login) in logins.iter().enumerate() {
         let auth = json(&team.out(&format!("write -format=json {login}")))["auth"].take();
-        for line in ["kv put secret/shop a=b", "kv get secret/shop"] {
+        // Only a write that changes a value makes a version, and so has an author.
+        let put = format!("kv put secret/shop a={number}");
+        for line in [put.as_str(), "kv get secret/shop"] {
             team.run_as(auth["client_token"].as_str().unwrap(), line).expect(0);
         }
         entities.insert(auth["entity_id"].as_str().unwrap().to_owned());
