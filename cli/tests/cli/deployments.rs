@@ -28,8 +28,8 @@ fn two_shapes() -> Home {
     let home = shop();
     home.out("set URL=db://dev");
     home.out("kv put secret/prod/shop A=a B=b");
-    home.out("kv put secret/accounts/shop password=hunter2");
-    home.write("keyward.prod.env", "PASSWORD=secret/accounts/shop#password\nURL:=db://${PASSWORD}@prod\n");
+    home.out("kv put secret/accounts/postgres password=hunter2");
+    home.write("keyward.prod.env", "PASSWORD=secret/accounts/postgres#password\nURL:=db://${PASSWORD}@prod\n");
     home
 }
 
@@ -81,10 +81,14 @@ fn every_command_sees_the_file_of_an_environment() {
 
     home.out("set -environment=prod PASSWORD=changed");
     assert_eq!(home.out("get -environment=prod PASSWORD"), "changed");
-    assert!(home.out("environments").contains("secret/accounts/shop"));
+    assert!(home.out("environments").contains("secret/accounts/postgres"));
 
-    home.write("keyward.staging.env", "PASSWORD=secret/accounts/shop#password\n");
+    home.write("keyward.staging.env", "PASSWORD=secret/accounts/postgres#password\n");
     assert!(home.run("set -environment=staging PASSWORD=other").expect(1).err.contains("is shared"));
+
+    // Another environment gets this secret through `{env}`.
+    home.write("keyward.prod.env", "B=secret/staging/shop#B\n");
+    assert!(home.run("set -environment=prod B=other").expect(1).err.contains("is shared"));
 }
 
 #[test]
