@@ -17,8 +17,9 @@ fn create(root: &mut Client, path: &str) -> Value {
     values
 }
 
-fn stored(root: &mut Client, path: &str) -> Value {
-    root.get(&route(path, "data")).expect(200).json()["data"]["data"].take()
+/// A person reads, because a read with the development server's token counts as a program's use.
+fn stored(person: &mut Person, path: &str) -> Value {
+    person.client.get(&route(path, "data")).expect(200).json()["data"]["data"].take()
 }
 
 /// The text between `start` and the next quotation mark.
@@ -54,11 +55,11 @@ fn a_broken_reference_is_saved_only_after_a_review_has_shown_it() {
 
         form.push(("reviewed", quoted(&review, r#"name="reviewed" value=""#)));
         assert_shows(&ann.submit("secret-save", &form).err().unwrap(), "breaks");
-        assert_eq!(stored(&mut root, &path), before);
+        assert_eq!(stored(&mut ann, &path), before);
 
         form.push(("accept", quoted(&review, r#"name="accept" value=""#)));
         ann.submit("secret-save", &form).unwrap();
-        assert_eq!(stored(&mut root, &path).get("PASS"), None);
+        assert_eq!(stored(&mut ann, &path).get("PASS"), None);
     }
 }
 
@@ -78,7 +79,7 @@ fn a_save_accepts_no_harm_that_its_review_did_not_show() {
     form.extend([("field.1", r#""API_TOKEN""#), ("action.1", "set"), ("format.1", "empty")]);
 
     assert_shows(&ann.submit("secret-save", &form).err().unwrap(), "drops");
-    assert_eq!(stored(&mut root, path), before);
+    assert_eq!(stored(&mut ann, path), before);
 }
 
 #[test]
@@ -98,9 +99,9 @@ fn the_promotion_of_a_version_with_a_broken_reference_is_refused() {
     let mut form = vec![("path", path), ("alias", "current"), ("version", "2"), ("expected", "1")];
     let refusal = ann.submit("secret-alias", &form).err().unwrap();
     assert_shows(&refusal, "breaks");
-    assert_eq!(stored(&mut root, path), before);
+    assert_eq!(stored(&mut ann, path), before);
 
     form.push(("accept", quoted(&refusal, r#"data-accept=""#)));
     ann.submit("secret-alias", &form).unwrap();
-    assert_eq!(stored(&mut root, path), staged);
+    assert_eq!(stored(&mut ann, path), staged);
 }
