@@ -41,7 +41,10 @@ impl Cell<'_> {
         let response = self.send(&request);
         let result = status(&response);
         self.check_status(verdict, result);
-        self.check_shown(&request, &response.text(), &BTreeSet::new());
+        // A copy names the variables that it brings. Such a name is a marker only in the secrets of read-only mounts.
+        let names_keys = self.mount.is_read_only() && self.oracle.value(&target, Selector::Current).authorized;
+        let may: BTreeSet<String> = names_keys.then(|| target.marker("key")).into_iter().collect();
+        self.check_shown(&request, &response.text(), &may);
 
         let acts: Vec<_> = secrets.iter().map(|(scratch, action, _)| (&scratch.target, *action)).collect();
         let claims = self.claims(result, &acts);
