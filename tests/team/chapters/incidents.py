@@ -56,8 +56,7 @@ def a_developer_leaves(team):
     yield 224
     olga = team.at_work("olga")
     printed = olga.run("keyward offboard -reason=left lea")
-    # The fifth setting, `PORT`, has changed since.
-    printed.shows("for lea: 3 of ").shows("4 other variables are settings")
+    printed.shows("for lea: 3 of ").shows("5 other variables are settings")
     assert listed(printed) == credentials_of(dev, prod), printed
 
     replace(team, listed(printed))
