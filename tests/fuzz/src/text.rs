@@ -48,9 +48,10 @@ pub(crate) fn time(bytes: &[u8]) {
         assert!(again.abs_diff(nanos) <= 1, "{nanos} became {again}");
     }
     let now = Timestamp(0).plus_seconds(1 << 30);
-    if let Ok(end) = until::parse(&text, now) {
+    if let Ok(Some(end)) = until::parse_or_never(&text, now) {
         assert!(end > now);
         assert_eq!(until::parse(&end.rfc3339(), now).ok(), Some(end));
+        assert_eq!(until::parse_fixed(&until::text(end)).ok(), Some(end));
     }
     if let Some(time) = Timestamp::parse_expiry(&text) {
         assert_eq!(Timestamp::parse_expiry(&time.expiry_rfc3339()), Some(time));

@@ -79,7 +79,7 @@ fn an_administrator_who_created_everybody_is_told_before_approvals_are_on() {
         let alice = person(worker, "alice", &["all"], &[], true).await;
         let bob = create_user(worker, &alice.token, "bob").await;
         let on = json!({"approvals": 1, "memberships": false});
-        assert_refused(post(worker, &alice.token, CONFIG, on.clone()).await, 400, "created the user `bob`");
+        assert_refused(post(worker, &alice.token, CONFIG, on.clone()).await, 409, "created the user `bob`");
         let note = listed(worker, "root", "all=true&kind=identity").await.remove(0);
         assert_refused(approve(worker, &bob.token, &note).await, 403, "otherwise this ends at");
         assert_eq!(approve(worker, "root", &note).await.0, 200);
