@@ -36,8 +36,7 @@ pub type CertificateLogins = fn(&Worker, &[u8], &[Vec<u8>]) -> Result<Vec<String
 
 /// Takes a caller who may read a version of the secret or role at a path. Returns the time until which an offline copy
 /// of it may be used, if one is permitted.
-pub type OfflinePermit =
-    fn(Authorizer<'_>, &Arc<Mount>, &str, &VersionSelector) -> Result<Option<Timestamp>, Refusal>;
+pub type OfflinePermit = fn(Authorizer<'_>, &Arc<Mount>, &str, &VersionSelector) -> Result<Option<Timestamp>, Refusal>;
 
 /// Takes the caller, a folder, a test for the authors who leave, and their successor. Makes the successor the author
 /// of their egress rules there.
