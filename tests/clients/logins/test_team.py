@@ -1,6 +1,5 @@
 """The guide that sets up a team, and the logins of those whom it adds. Every issuer is a mock on loopback."""
 
-import base64
 import json
 import os
 import pathlib
@@ -160,12 +159,26 @@ class Team(unittest.TestCase):
         wait_for(lambda: not any(node.call("GET", "sys/seal-status").json()["sealed"] for node in others))
 
         printed = self.shell("keyward machine add deploy -github=acme/shop")
-        self.assertEqual(base64.b64decode(re.search(r"caCertificate: (\S+)", printed)[1]).decode(), CA.pem)
+        self.assertIn("NODE_EXTRA_CA_CERTS: ${{ steps.keyward.outputs.ca }}\n", printed)
+        self.assertNotIn("caCertificate", printed)
 
         self.node.process.kill()
         step = re.search(r"run: \|\n(.*?)\n  - uses", printed, re.DOTALL)[1]
-        self.shell(step, GITHUB_OUTPUT="github-output", TMPDIR=str(FOLDER))
-        self.assertIn((FOLDER / "github-output").read_text(), [f"url={node.url}\n" for node in others])
+        self.shell(step, GITHUB_OUTPUT="github-output", RUNNER_TEMP=str(FOLDER))
+        outputs = dict(line.split("=", 1) for line in (FOLDER / "github-output").read_text().splitlines())
+        self.assertIn(outputs["url"], [node.url for node in others])
+        self.assertTrue(pathlib.Path(outputs["ca"]).read_text().startswith(CA.pem))
+
+    def test_a_github_job_also_trusts_the_authorities_of_its_runner(self):
+        self.node = self.server.tenant("authorities")
+        printed = self.shell("keyward machine add deploy -github=acme/shop")
+        step = re.search(r"run: \|\n(.*?)\n  - uses", printed, re.DOTALL)[1]
+
+        (FOLDER / "runner.pem").write_text("the runner's authorities\n")
+        self.shell(step, GITHUB_OUTPUT="trust-output", RUNNER_TEMP=str(FOLDER), SSL_CERT_FILE="runner.pem")
+        bundle = pathlib.Path((FOLDER / "trust-output").read_text().strip().removeprefix("ca=")).read_text()
+        self.assertTrue(bundle.startswith(CA.pem))
+        self.assertIn("\nthe runner's authorities\n", bundle)
 
     def test_the_default_branch_counts_only_without_main(self):
         self.node = self.server.tenant("defaults")

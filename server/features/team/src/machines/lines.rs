@@ -1,7 +1,5 @@
 //! The printed lines with which a machine logs in from a computer that knows nothing of this server.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Uri};
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender;
@@ -18,6 +16,8 @@ const ADDRESS_PUNCTUATION: &str = "-._/:[]";
 const LOGIN: &str = "keyward login -token-only";
 const GITHUB_PERMISSIONS: &str = "# List the job's other permissions here too, or GitHub takes them away.
 permissions: {id-token: write, contents: read}";
+/// The files in which a runner may keep the authorities that it trusts, as words of a shell.
+const RUNNER_AUTHORITIES: &str = r#""$NODE_EXTRA_CA_CERTS" "$CURL_CA_BUNDLE" "$SSL_CERT_FILE" /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/cert.pem"#;
 
 /// The settings that all kinds of lines have.
 pub(super) struct Lines {
@@ -167,22 +167,28 @@ data:
         } else {
             (String::new(), address.as_str())
         };
-        let ca = self.ca.as_ref().map(|pem| format!("\n      caCertificate: {}", STANDARD.encode(pem)));
+        let script = self.ca.as_deref().map(github_authorities).unwrap_or_default() + choice.as_str();
+        let step = if script.is_empty() { "" } else { "\n  - id: keyward\n    shell: bash\n    run: |" };
+        // The action's `caCertificate` would replace Node's authorities, while this variable adds to them.
+        let trust = if self.ca.is_some() {
+            "\n    env:\n      NODE_EXTRA_CA_CERTS: ${{ steps.keyward.outputs.ca }}"
+        } else {
+            ""
+        };
         let tenant = self.tenant.as_ref().map(|name| format!("\n      namespace: \"{name}\""));
 
         format!(
             r#"{GITHUB_PERMISSIONS}
-steps:{choice}
-  - uses: hashicorp/vault-action@v3
+steps:{step}{script}
+  - uses: hashicorp/vault-action@v3{trust}
     with:
-      url: {url}{}{}
+      url: {url}{}
       method: jwt
       path: "{mount}"
       role: "{role}"
       jwtGithubAudience: {address}
       # secrets: secret/data/PATH KEY | VARIABLE
 "#,
-            ca.unwrap_or_default(),
             tenant.unwrap_or_default()
         )
     }
@@ -207,16 +213,9 @@ steps:
 
     /// The action takes only one address, so a step before it finds a node that serves.
     fn github_node_choice(&self) -> String {
-        let (save_ca, trust) = match &self.ca {
-            Some(pem) => (format!("\n      ca=$(mktemp)\n      {} > \"$ca\"", print_command(pem)), " --cacert \"$ca\""),
-            None => (String::new(), ""),
-        };
-
+        let trust = if self.ca.is_some() { " --cacert \"$ca\"" } else { "" };
         format!(
             r#"
-  - id: keyward
-    shell: bash
-    run: |{save_ca}
       for pause in 0 2 4 8; do
         sleep "$pause"
         for url in '{}'; do
@@ -257,6 +256,20 @@ steps:
         }
         commands
     }
+}
+
+/// Saves the CA together with the runner's authorities, because the server may get a certificate of another CA later.
+fn github_authorities(pem: &str) -> String {
+    format!(
+        r#"
+      ca=$(mktemp "${{RUNNER_TEMP:-/tmp}}/keyward-ca.XXXXXX")
+      {} > "$ca"
+      for file in {RUNNER_AUTHORITIES}; do
+        if [ -r "$file" ]; then (echo; cat "$file") >> "$ca"; fi
+      done
+      echo "ca=$ca" >> "$GITHUB_OUTPUT""#,
+        print_command(pem)
+    )
 }
 
 fn accepts_proofs_for(app: &App, address: &str) -> bool {
