@@ -179,6 +179,47 @@ fn a_shared_secret_is_checked_in_every_environment_or_names_the_others() {
 }
 
 #[test]
+fn a_writer_is_warned_if_the_start_cannot_be_checked() {
+    let home = shop();
+    let warns = |line: &str| home.run(line).expect(0).err.contains("could not check that `run` still starts");
+    assert!(!warns("set A=1"));
+
+    home.write("keyward.staging.env", "no mapping\n");
+    assert!(warns("set A=2"));
+    fs::remove_file(home.path("keyward.staging.env")).unwrap();
+
+    let faults: Vec<_> = (0..64).map(|number| format!("V{number}=secret/dev/shop#missing{number}")).collect();
+    home.write("keyward.dev.env", &faults.join("\n"));
+    for line in ["set A=3", "kv patch secret/dev/shop A=4", "kv put secret/dev/shop A=5 B=b"] {
+        assert!(warns(line), "{line}");
+    }
+
+    home.write("large", &"x".repeat(100_000));
+    home.out("kv put secret/large value=@large");
+    let large: Vec<_> = (0..50).map(|number| format!("V{number}=secret/large#value")).collect();
+    home.write("keyward.dev.env", &large.join("\n"));
+    assert!(warns("set A=6"));
+
+    home.write("keyward.env", "no mapping\n");
+    assert!(warns("kv patch secret/dev/shop A=7"));
+}
+
+#[test]
+fn a_sibling_that_is_no_listed_environment_is_not_shared() {
+    let home = shop();
+    home.out("kv put secret/prod/shop B=b");
+    home.out("kv put secret/accounts/shop password=old");
+    home.write("keyward.prod.env", "PASSWORD=secret/accounts/shop#password\n");
+
+    home.write("keyward.env", "@environments=dev,prod,accounts\n*=secret/{env}/shop\n");
+    assert!(home.run("set -environment=prod PASSWORD=new").expect(1).err.contains("is shared"));
+
+    home.write("keyward.env", "@environments=dev,prod\n*=secret/{env}/shop\n");
+    home.out("set -environment=prod PASSWORD=new");
+    assert_eq!(data(&home, "accounts/shop"), json!({"password": "new"}));
+}
+
+#[test]
 fn one_variable_does_not_start_a_deleted_production_anew() {
     let home = shop();
     home.out("kv put secret/prod/shop A=1 B=2");

@@ -79,7 +79,9 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
     let force = arguments.force.clone().in_preview(arguments.dry_run);
     let names: Vec<_> = entries.iter().map(|entry| entry.secret.name()).collect();
     let projects = lines::using(session, &names);
-    let mut findings = judge(&client, &projects, &mut entries)?;
+    let mut warnings = Vec::new();
+    let mut findings = judge(&client, &projects, &mut entries, &mut warnings)?;
+    session.output.warn(warnings);
     if !(arguments.overwrite || arguments.yes) && entries.iter().any(|entry| entry.current.data.is_some()) {
         let finding = Finding::new(HarmKind::Drops, "this would replace secrets that have other values");
         findings.push(finding.remedy("-overwrite allows that"));
@@ -112,7 +114,12 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
 }
 
 /// The findings of all writes: the server's where it has a dry run for the secret, and otherwise the lost values.
-fn judge(client: &Client, projects: &[ProjectLines], entries: &mut [Entry]) -> Result<Vec<Finding>, CliError> {
+fn judge(
+    client: &Client,
+    projects: &[ProjectLines],
+    entries: &mut [Entry],
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Finding>, CliError> {
     let with_uri = |(index, entry): (usize, &Entry)| Some((index, operation::uri(client, &entry.secret)?));
     let uris: Vec<_> = entries.iter().enumerate().filter_map(with_uri).collect();
     let writes = uris.iter().map(|(index, uri)| BulkSet {
@@ -120,7 +127,7 @@ fn judge(client: &Client, projects: &[ProjectLines], entries: &mut [Entry]) -> R
         value: SecretJson::of(&Value::Object(entries[*index].data.clone())),
         expected_version: Nullable::Present(None),
     });
-    let previews = operation::preview(client, projects, writes)?;
+    let previews = operation::preview(client, projects, writes, warnings)?;
 
     let mut findings = Vec::new();
     for ((index, _), preview) in uris.iter().zip(previews) {

@@ -79,8 +79,8 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     if !is_stated {
         own.extend(dropped_in_vault(session, &client.plain(), &location, &given.members));
     }
-    confirm(session, &location, &arguments.force, own, |projects| {
-        Ok(findings_of_put(&client.plain(), &location, projects, &given.members, arguments.cas))
+    confirm(session, &location, &arguments.force, own, |projects, warnings| {
+        Ok(findings_of_put(&client.plain(), &location, projects, &given.members, arguments.cas, warnings))
     })?;
 
     let client = if is_stated { previous::with_stated_version(&client) } else { client };
@@ -100,14 +100,16 @@ fn confirm(
     secret: &SecretPath,
     force: &Force,
     mut own: Vec<Finding>,
-    preview: impl FnOnce(&[ProjectLines]) -> Result<Vec<Finding>, CliError>,
+    preview: impl FnOnce(&[ProjectLines], &mut Vec<String>) -> Result<Vec<Finding>, CliError>,
 ) -> Result<(), CliError> {
     let projects = lines::using(session, &[secret.name()]);
     if projects.is_empty() {
-        return force.confirm_with(own, || preview(&[]));
+        return force.confirm_with(own, || preview(&[], &mut Vec::new()));
     }
 
-    let found = preview(&projects)?;
+    let mut warnings = Vec::new();
+    let found = preview(&projects, &mut warnings)?;
+    session.output.warn(warnings);
     if found.iter().any(|finding| finding.kind == HarmKind::Breaks) {
         own.extend(found);
         return force.confirm(own);
@@ -122,11 +124,12 @@ pub(super) fn findings_of_put(
     projects: &[ProjectLines],
     data: &Map<String, Value>,
     cas: Option<u64>,
+    warnings: &mut Vec<String>,
 ) -> Vec<Finding> {
     let value = SecretJson::of(&Value::Object(data.clone()));
     let write =
         operation::uri(client, secret).map(|uri| BulkSet { uri, value, expected_version: Nullable::Present(cas) });
-    operation::findings_with(client, projects, write).unwrap_or_default()
+    operation::findings_with(client, projects, write, warnings).unwrap_or_default()
 }
 
 /// The keys that a write would drop in Vault or OpenBao, which make no check of their own.
@@ -172,8 +175,8 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
 
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));
-    confirm(session, &location, &arguments.force, own, |projects| {
-        findings_of_patch(&client.plain(), &location, projects, &changes)
+    confirm(session, &location, &arguments.force, own, |projects, warnings| {
+        findings_of_patch(&client.plain(), &location, projects, &changes, warnings)
     })?;
 
     let merge = || {
@@ -206,10 +209,11 @@ fn findings_of_patch(
     secret: &SecretPath,
     projects: &[ProjectLines],
     patch: &Map<String, Value>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<Finding>, CliError> {
     let changes = patch.iter().map(|(key, value)| (key.clone(), (!value.is_null()).then(|| value.clone()))).collect();
     let edit = BulkEdit { uri: operation::name(client, secret)?, ..update::to_edit(&changes) };
-    operation::findings_with(client, projects, [edit])
+    operation::findings_with(client, projects, [edit], warnings)
 }
 
 fn read_then_write(

@@ -233,7 +233,9 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     // Vault's paths take no project, so a dry run asks whether it will still start. The write finds all other harm.
     let projects = lines::using(session, &[location.name()]);
     if !projects.is_empty() {
-        let mut findings = findings_of_put(&read, &location, &projects, data.expose(), Some(cas));
+        let mut warnings = Vec::new();
+        let mut findings = findings_of_put(&read, &location, &projects, data.expose(), Some(cas), &mut warnings);
+        session.output.warn(warnings);
         findings.retain(|finding| finding.kind == HarmKind::Breaks);
         arguments.force.confirm(findings)?;
     }
@@ -275,6 +277,7 @@ fn rollback_key(
         operation::post(client, BulkRequest { continue_on_error: true, force: accepted.clone(), ..request })
     };
     let result = force.send_with(own, || operation::findings(client, [change.clone()]), send)?.only()?;
+    session.output.warn(&result.warnings);
     if !result.is_done() {
         return Err(CliError::Absent(printable(&format!("{name} was not rolled back")), result.cause().map(printable)));
     }

@@ -90,16 +90,17 @@ pub(crate) fn findings(
     client: &Client,
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
 ) -> Result<Vec<Finding>, CliError> {
-    findings_with(client, &[], operations)
+    findings_with(client, &[], operations, &mut Vec::new())
 }
 
-/// The same, with the harm to these `projects`.
+/// The same, with the harm to these `projects`. It adds the server's warnings to `warnings`.
 pub(crate) fn findings_with(
     client: &Client,
     projects: &[ProjectLines],
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<Finding>, CliError> {
-    Ok(preview(client, projects, operations)?.into_iter().flatten().flatten().collect())
+    Ok(preview(client, projects, operations, warnings)?.into_iter().flatten().flatten().collect())
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
@@ -107,6 +108,7 @@ pub(crate) fn preview(
     client: &Client,
     projects: &[ProjectLines],
     operations: impl IntoIterator<Item = impl Into<BulkOperation>>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<Option<Vec<Finding>>>, CliError> {
     let mut operations = operations.into_iter().peekable();
     let has_dry_run = operations.peek().is_some() && !input::is_dry_run() && client.is_keyward()?;
@@ -120,6 +122,7 @@ pub(crate) fn preview(
             None | Some(Err(Error::Refused(Refusal { status: 400 | 403 | 413, .. }))) => Vec::new(),
             Some(response) => response?.results,
         };
+        warnings.extend(results.iter().flat_map(|result| &result.warnings).cloned());
         let preview = |index: usize| results.get(index).filter(|result| result.is_done()).map(findings_in);
         previews.extend((0..request.operations.len()).map(preview));
     }

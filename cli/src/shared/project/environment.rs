@@ -63,7 +63,7 @@ impl Files {
         let Some(others) = self.mappings_of_others(common, &chosen) else { return Ok(()) };
         let is_shared = |secret: &str| {
             others.iter().any(|other| match Pattern::parse(other.secret()) {
-                Some(pattern) => pattern.name_in(secret).is_some_and(|name| name != chosen),
+                Some(pattern) => pattern.name_in(secret).is_some_and(|name| name != chosen && project.allows(name)),
                 None => other.secret() == secret,
             })
         };

@@ -1,30 +1,46 @@
 //! The lines that go to the server with a change, so that it can tell whether the project will still start.
 
+use std::path::Path;
+
 use keyward_agent::run::{Mapping, Project, without_overridden};
 use keyward_api::Hidden;
 use keyward_api::applications::Pattern;
 use keyward_api::projects::{PROJECT_CHECKS_MAX, PROJECTS_MAX, ProjectLines, ProjectMapping};
 use keyward_model::text::printable;
 
-use super::{Files, nearest};
+use super::{Files, find, nearest};
 use crate::session::Session;
 
-/// The project of this folder in the environments that map one of these secrets, without the personal file. Files that
-/// cannot be read give none: no program starts from them, whatever the secrets hold.
+/// Stands in a warning for the name of an environment.
+const WHOLE: &str = "this project";
+
+/// The project of this folder in the environments that map one of these secrets, without the personal file. It warns
+/// of those that cannot be checked.
 pub(crate) fn using(session: &mut Session, secrets: &[String]) -> Vec<ProjectLines> {
     if session.output.has_vault_words() || session.global.is_dry_run() {
         return Vec::new();
     }
-    let all = nearest().and_then(|files| in_files(session, files, secrets)).unwrap_or_default();
+
+    let mut faulty = Vec::new();
+    let all = nearest().and_then(|files| in_files(session, files, secrets, &mut faulty));
+    if all.is_none() && find().is_ok_and(|names| names.iter().any(|name| Path::new(name).is_file())) {
+        faulty.push(WHOLE.to_owned());
+    }
+    if !faulty.is_empty() {
+        let names = printable(&faulty.join(", "));
+        session.output.hint(&format!(
+            "warning: could not check that `run` still starts in {names}, because of an error that `run` shows there"
+        ));
+    }
 
     let room = PROJECTS_MAX.min(PROJECT_CHECKS_MAX / secrets.len().max(1));
     let mut sent = Vec::new();
     let mut unchecked = Vec::new();
-    for lines in all {
+    for lines in all.unwrap_or_default() {
         if sent.len() < room && lines.is_within_limits() {
             sent.push(lines);
         } else {
-            unchecked.push(lines.environment.unwrap_or_else(|| "this project".to_owned()));
+            unchecked.push(lines.environment.unwrap_or_else(|| WHOLE.to_owned()));
         }
     }
 
@@ -35,7 +51,13 @@ pub(crate) fn using(session: &mut Session, secrets: &[String]) -> Vec<ProjectLin
     sent
 }
 
-fn in_files(session: &Session, mut files: Files, secrets: &[String]) -> Option<Vec<ProjectLines>> {
+/// `None` if the common files have an error. The other environments that have one are added to `faulty`.
+fn in_files(
+    session: &Session,
+    mut files: Files,
+    secrets: &[String],
+    faulty: &mut Vec<String>,
+) -> Option<Vec<ProjectLines>> {
     let chosen = files.settings(session, session.global.project_environment.as_deref()).ok()?.environment;
     files.take_overrides();
     let settings = files.settings(session, chosen.as_deref()).ok()?;
@@ -49,22 +71,27 @@ fn in_files(session: &Session, mut files: Files, secrets: &[String]) -> Option<V
     let with_mount = settings.mounts.keys().map(|(name, _)| name);
     let declared = settings.environments.iter().chain(with_mount).cloned().chain(files.environments());
     let mut names = vec![chosen];
-    for name in by_path.map(str::to_owned).chain(declared).map(Some) {
+    let can_be_chosen = |name: &String| settings.allows(name) && Project::default().choose(Some(name.as_str())).is_ok();
+    for name in by_path.map(str::to_owned).chain(declared).filter(can_be_chosen).map(Some) {
         if !names.contains(&name) {
             names.push(name);
         }
     }
 
-    let projects = names.iter().filter_map(|name| {
-        let mut project = files.settings(session, name.as_deref()).ok()?;
-        files.read_variables(&mut project).ok()?;
-        (project.server() == settings.server()).then(|| lines_of(project))
-    });
+    let mut projects = Vec::new();
+    for name in names {
+        let read = files.settings(session, name.as_deref());
+        match read.and_then(|mut project| files.read_variables(&mut project).map(|()| project)) {
+            Ok(project) if project.server() == settings.server() => projects.push(lines_of(project)),
+            Ok(_) => {}
+            Err(_) => faulty.push(name.unwrap_or_else(|| WHOLE.to_owned())),
+        }
+    }
     let is_affected = |lines: &ProjectLines| {
         let mapped = lines.secrets();
         secrets.iter().any(|secret| mapped.contains(secret.as_str()))
     };
-    Some(projects.filter(is_affected).collect())
+    Some(projects.into_iter().filter(is_affected).collect())
 }
 
 fn lines_of(project: Project) -> ProjectLines {

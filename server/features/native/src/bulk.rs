@@ -130,12 +130,20 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     if batch.atomic && !batch.is_dry_run {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
-        return Box::pin(run_atomically(context, &batch.operations, &proofs, previews, &budget)).await;
+        return Box::pin(run_atomically(context, &batch.operations, &proofs, previews, &budget, &decider)).await;
     }
 
     let steps = proofs.into_iter().zip(previews).collect();
     let results = Box::pin(run_sequentially(context, &batch, steps, &records, fingerprint, &budget)).await?;
-    respond(&RUN_BULK, &BulkResponse { results })
+    respond(&RUN_BULK, &with_warnings(results, &decider))
+}
+
+/// The first result carries the warnings about the whole batch.
+fn with_warnings(mut results: Vec<OperationResult>, decider: &BatchAuthorizer<'_, '_>) -> BulkResponse {
+    if let Some(first) = results.first_mut() {
+        first.warnings.extend(decider.warnings());
+    }
+    BulkResponse { results }
 }
 
 /// Runs the operations sequentially.
@@ -196,6 +204,7 @@ async fn run_atomically(
     proofs: &[Authorized<'_>],
     previews: Vec<Preview>,
     budget: &Budget,
+    decider: &BatchAuthorizer<'_, '_>,
 ) -> Result<ApiResponse, Refusal> {
     let at = Cell::new(0);
     let audit_contexts = |proof: &Authorized<'_>| match proof {
@@ -259,7 +268,7 @@ async fn run_atomically(
 
             Ok(results)
         },
-        |results| respond(&RUN_BULK, &BulkResponse { results }),
+        |results| respond(&RUN_BULK, &with_warnings(results, decider)),
     );
 
     let written = written.await.map_err(|refusal| {

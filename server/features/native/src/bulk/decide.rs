@@ -236,6 +236,11 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         Ok(Authorized::Change(change, stance))
     }
 
+    /// The warnings about projects that the operations so far could not be checked against.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.projects.as_deref().map(Projects::warnings).unwrap_or_default()
+    }
+
     fn judge(&self, change: &Authorization<'_, Change>) -> Result<Rc<Judge>, Refusal> {
         let judge = Judge::new(change, self.batch.force.clone())?;
         if let Some(projects) = &self.projects {

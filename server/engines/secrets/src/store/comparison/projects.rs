@@ -24,6 +24,7 @@ use crate::store::{ReadNames, SecretStore, canonical, rows};
 
 /// The values that are examined for one start. Linux allows a program half of this.
 const PROJECT_BYTES_MAX: usize = 4 << 20;
+const TOO_LARGE: &str = "its values are too large";
 
 /// The projects of one request, with the secrets that they map.
 pub struct Projects {
@@ -32,6 +33,9 @@ pub struct Projects {
     before: BTreeMap<String, ByName>,
     /// The keys that the request's changes lead to.
     after: RefCell<BTreeMap<String, ByName>>,
+    /// The secrets that were not opened, because the earlier ones were too large.
+    unopened: BTreeSet<String>,
+    warnings: RefCell<BTreeSet<String>>,
 }
 
 struct Project {
@@ -57,15 +61,36 @@ impl Projects {
         }
 
         let all = lines.iter().map(Project::new).collect();
-        let mut projects = Self { all, before: BTreeMap::new(), after: RefCell::default() };
+        let mut projects = Self {
+            all,
+            before: BTreeMap::new(),
+            after: RefCell::default(),
+            unopened: BTreeSet::new(),
+            warnings: RefCell::default(),
+        };
         let mut bytes = 0;
         for secret in lines.iter().flat_map(ProjectLines::secrets).collect::<BTreeSet<_>>() {
-            let known = if bytes < PROJECT_BYTES_MAX { Box::pin(known_keys(caller, secret)).await? } else { None };
+            let known = if bytes < PROJECT_BYTES_MAX {
+                Box::pin(known_keys(caller, secret)).await?
+            } else {
+                projects.unopened.insert(secret.to_owned());
+                None
+            };
             let keys = known.unwrap_or_else(|| projects.assumed_keys(secret));
             bytes += keys.iter().map(|(key, text)| key.len() + text.len()).sum::<usize>();
             projects.before.insert(secret.to_owned(), keys);
         }
         Ok(Some(Rc::new(projects)))
+    }
+
+    /// One sentence for each project that the changes so far concern, and whose start could not be checked.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.borrow().iter().cloned().collect()
+    }
+
+    fn note_unchecked(&self, project: &Project, why: &str) {
+        let text = format!("could not check that `run` still starts{}, because {why}", project.place());
+        self.warnings.borrow_mut().insert(printable(&text));
     }
 
     /// The keys of a secret that cannot be seen: those that are mapped by name, and those of a role's account.
@@ -128,9 +153,13 @@ impl Project {
         Some(Start { variables, faults })
     }
 
+    fn place(&self) -> String {
+        self.lines.environment.as_deref().map(|name| format!(" in {}", one(name))).unwrap_or_default()
+    }
+
     /// The finding names no secret, so that all changes of a batch that share the blame give the same one.
     fn finding(&self, fault: &Fault) -> Finding {
-        let place = self.lines.environment.as_deref().map(|name| format!(" in {}", one(name))).unwrap_or_default();
+        let place = self.place();
         let text = printable(&format!("`keyward run` would not start{place}, because {}", fault.problem()));
         let finding = Finding::new(HarmKind::Breaks, text).remedy(printable(&fault.remedy()));
         Finding { variable: fault.variable().map(str::to_owned), ..finding }
@@ -155,8 +184,20 @@ impl Comparison<'_> {
         for project in projects.all.iter().filter(|project| project.lines.secrets().contains(self.path.as_str())) {
             let before =
                 project.start(&|path| if path == self.path { Some(&old) } else { projects.before.get(path) }, None);
-            let Some(before) = before.filter(|start| start.faults.len() < FAULTS_MAX) else { continue };
+            let Some(before) = before else {
+                projects.note_unchecked(project, TOO_LARGE);
+                continue;
+            };
+            if before.faults.len() >= FAULTS_MAX {
+                projects.note_unchecked(project, "it already has too many faults");
+                continue;
+            }
+
             let after = project.start(&|path| changed.get(path).or_else(|| projects.before.get(path)), Some(&before));
+            let is_unopened = |secret: &str| secret != self.path && projects.unopened.contains(secret);
+            if after.is_none() || project.lines.secrets().into_iter().any(is_unopened) {
+                projects.note_unchecked(project, TOO_LARGE);
+            }
             starts.extend(after.map(|after| (project, before, after)));
         }
 
