@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_api::import::{BatchResult, ITEMS_MAX, Item, ItemResult, Outcome};
-use keyward_api::outcome::Finding;
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::routes::engines::IMPORT_ITEMS;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
@@ -85,7 +85,8 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
     let keys = context.keys()?;
     let tables = context.worker.tables()?;
     let audit_context = context.audit().borrow().clone();
-    let run = BatchImport { context, keys, tables, ledger, mount, dry_run: batch.dry_run, audit_context };
+    let mut run = BatchImport { context, keys, tables, ledger, mount, dry_run: batch.dry_run, audit_context };
+    Box::pin(run.judge(&batch.items)).await?;
     let mut done = Vec::with_capacity(batch.items.len());
     let records = || context.worker.app.journal().head().0;
 
@@ -116,6 +117,24 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
 }
 
 impl BatchImport<'_> {
+    /// Refuses the batch for all its harm before the first write. A dry run of the items that overwrite finds it.
+    async fn judge(&mut self, items: &[Item]) -> Result<(), Refusal> {
+        let accepted = self.context.request.accepted();
+        if self.dry_run || accepted.covers(HarmKind::Erases) {
+            return Ok(());
+        }
+
+        let mut findings = Vec::new();
+        self.dry_run = true;
+        for item in items.iter().filter(|item| item.overwrite) {
+            tokio::task::yield_now().await;
+            let results = self.import_chunk(std::slice::from_ref(item)).await?;
+            findings.extend(results.into_iter().flat_map(|result| result.findings));
+        }
+        self.dry_run = false;
+        Refusal::unless_accepted(&accepted, findings)
+    }
+
     /// Imports `items`. An item rejected partway leaves changes in the draft, so the command is discarded and rebuilt
     /// without it.
     async fn import_chunk(&self, items: &[Item]) -> Result<Vec<ItemResult>, Refusal> {
@@ -267,9 +286,8 @@ impl BatchImport<'_> {
             changed => changed?,
         }
 
-        if let Some(finding) = done.findings.iter().find(|it| !self.context.request.accepted().accepts(it)) {
-            return Err(Refusal::Forbidden(finding.to_string().into()));
-        }
+        // The secret may have been written since the batch was judged.
+        Refusal::unless_accepted(&self.context.request.accepted(), done.findings.clone())?;
 
         // The source may still run, and both servers would drop and rotate the same accounts.
         let is_iam_user = at.mount.kind == keyward_aws_sts::KIND && matches!(importer.prefix, "creds/" | "sts/");

@@ -153,7 +153,6 @@ fn overwriting_erases_a_value_that_was_written_here_only_with_force() {
         item["overwrite"] = json!(true);
         for (dry_run, force, outcome, harm, value) in [
             (true, "false", "updated", json!("erases"), json!("here")),
-            (false, "false", "taken", Value::Null, json!("here")),
             (false, "erases", "updated", json!("erases"), json!(2)),
         ] {
             let fields = [("x-vault-token", "root"), ("keyward-guard", "true"), ("keyward-force", force)];
@@ -163,6 +162,33 @@ fn overwriting_erases_a_value_that_was_written_here_only_with_force() {
             assert_eq!((&result["outcome"], &result["findings"][0]["kind"]), (&json!(outcome), &harm), "{result}");
             assert_eq!(done(worker, "GET", "old/data/a", &Value::Null).await["data"]["data"]["n"], value);
         }
+    });
+}
+
+#[test]
+fn a_batch_is_refused_whole_for_all_that_it_would_erase() {
+    on_a_node(async |worker, _| {
+        send(worker, None, json!([mount("m", "old/", "kv2")])).await;
+        let mut items = Vec::from(["v", "w", "x", "y"].map(|name| secret(name, 1, &[1])));
+        for name in ["a", "b"] {
+            send(worker, Some("m"), json!([secret(name, 1, &[1])])).await;
+            done(worker, "POST", &format!("old/data/{name}"), &json!({ "data": { "n": "here" } })).await;
+            let mut item = secret(name, 2, &[1, 2]);
+            item["overwrite"] = json!(true);
+            items.push(item);
+        }
+
+        let fields = [("x-vault-token", "root"), ("keyward-guard", "true")];
+        let batch = json!({ "mount": "m", "dry_run": false, "items": items }).to_string();
+        let request = request_with(worker, &fields, "POST", &format!("{SOURCE}/items"), &batch);
+        let (code, refusal) = execute_request(worker, request).await;
+        assert_eq!(code, 409, "{refusal}");
+        let found: Vec<_> =
+            refusal["findings"].as_array().unwrap().iter().map(|it| [&it["kind"], &it["secret"]]).collect();
+        assert_eq!(json!(found), json!([["erases", "old/a"], ["erases", "old/b"]]));
+
+        assert_eq!(done(worker, "GET", "old/data/a", &Value::Null).await["data"]["data"]["n"], "here");
+        assert_eq!(done(worker, "LIST", "old/metadata", &Value::Null).await["data"]["keys"], json!(["a", "b"]));
     });
 }
 
