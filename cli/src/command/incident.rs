@@ -282,10 +282,15 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::Close { force, revoked, reason, target } => {
             warn_of_clock(session)?;
-            force.send_once(|force| {
+            let incident = force.send_once(|force| {
                 let body = api::Closing { force: force.clone(), revoked: revoked.clone(), reason: reason.clone() };
-                step(session, &routes::CLOSE_INCIDENT.at([&target.id], &body)).map(drop)
-            })
+                step(session, &routes::CLOSE_INCIDENT.at([&target.id], &body))
+            })?;
+            // A warning tells what was overridden. A person has read it below the checklist.
+            if force.accepted().is_all() && !session.output.is_for_person() {
+                session.output.warn(&incident.warnings);
+            }
+            Ok(())
         }
     }
 }

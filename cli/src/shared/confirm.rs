@@ -129,7 +129,7 @@ impl Force {
     }
 
     /// Sends one request with the flag as it was given, and asks nothing. It is for a step whose harm is accepted only
-    /// with `-reason`.
+    /// with `-reason`. The response warns of what a plain `-force` overrode.
     ///
     /// # Errors
     /// As `request`.

@@ -115,7 +115,8 @@ fn doctor_warns_when_too_few_approvers_are_left() {
         let warning = "too few independent approvers";
         assert!(!run("doctor").out.contains(warning));
 
-        run("approvals enable -force").expect(0);
+        let forced = run("approvals enable -force").expect(0).err;
+        assert!(forced.contains("warning: a team needs 2 persons"), "{forced}");
         assert!(run("doctor").out.contains(warning));
     });
 }

@@ -270,7 +270,16 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
 
     // The account of a dropped lease stays valid.
     let record = begin_deletion(context, name, force.covers(HarmKind::Exposes)).await?.ok_or(Refusal::Absent)?;
-    Ok(respond(&routes::DELETE_TENANT, &describe(context, &record)?)?.and_warn(Vec::from_iter(warning)))
+    let tenant = describe(context, &record)?;
+    let mut warnings = Vec::from_iter(warning);
+    let count = tenant.leases.active + tenant.leases.revoking;
+    if force.is_all() && count > 0 {
+        warnings.push(format!(
+            "of the tenant's leases ({count}), any that cannot be revoked is dropped, and its account stays valid; \
+             this was forced"
+        ));
+    }
+    Ok(respond(&routes::DELETE_TENANT, &tenant)?.and_warn(warnings))
 }
 
 /// Visits the record, keys and rows of each tenant, and loads none of them.

@@ -106,6 +106,30 @@ fn one_refusal_has_the_findings_of_the_project_and_of_the_server() {
 }
 
 #[test]
+fn the_steps_of_rotations_and_incidents_print_what_they_overrode() {
+    let home = shop();
+    let forced = |line: &str| home.run(&format!("{line} -force -reason=test")).expect(0).err;
+    let start = "rotate start secret/key -generate -promote -manual-complete";
+    home.out("kv put secret/key PASSWORD=Qr81kWq7Lp02yy");
+
+    home.out(start);
+    let harmless = forced("rotate rollback secret/key");
+    assert!(!harmless.contains("forced"), "{harmless}");
+
+    let incident = home.out("incident open -secret=secret/key -yes -field=id");
+    home.out(start);
+    let leaked = forced("rotate rollback secret/key");
+    assert!(leaked.contains("forced in spite of") && leaked.contains("leaked in incident"), "{leaked}");
+
+    home.out(start);
+    let early = forced("rotate complete secret/key");
+    assert!(early.contains("warning: completed "), "{early}");
+
+    let closed = forced(&format!("incident close {incident} -field=id"));
+    assert!(closed.contains("warning: the closing was forced"), "{closed}");
+}
+
+#[test]
 fn a_reserved_or_missing_name_hides_no_harm() {
     let home = shop_with_reference();
     assert!(refused(&home, "kv put secret/dev/shop NODE_OPTIONS=1", "drops").contains("`A`"));

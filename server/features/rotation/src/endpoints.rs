@@ -143,6 +143,7 @@ async fn take_step(
     let (scope, before) =
         find(caller, id, named, None, Some(step), |scope, rotation| steps::authorize(scope, step, rotation))?;
     let event = Box::pin(steps::event(&scope, &before, step, &request)).await?;
+    let overridden = Box::pin(steps::overridden(&scope, &before, step, &request.force)).await;
     let mut left_behind = Vec::new();
     if step == Step::Rollback {
         left_behind = Box::pin(copies::ended::of_new_value(&scope, &before)).await;
@@ -157,6 +158,7 @@ async fn take_step(
         let mut shown = view::of(&scope, rotation);
         shown.warnings.drain(..before.warnings.len().min(shown.warnings.len()));
         shown.warnings.extend_from_slice(&left_behind);
+        shown.warnings.extend_from_slice(&overridden);
         if !sees_details {
             shown.ticket = None;
             shown.history.iter_mut().for_each(|entered| (entered.actor, entered.reason) = (None, None));

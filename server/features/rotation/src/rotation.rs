@@ -293,9 +293,14 @@ impl Rotation {
     pub fn waits_to_revoke(&self) -> bool {
         let is_next = self.pending.as_ref().is_some_and(|it| it.call == Call::RevokeNew && it.failures == 0);
         let was_served = self.entered(State::Canary).or(self.entered(State::Promoted)).is_some();
+        is_next && was_served && self.revokes_only_unused()
+    }
+
+    /// Whether its hook would wait for the users of a withdrawn value.
+    pub(crate) fn revokes_only_unused(&self) -> bool {
         // A single credential works for the readers of the old value only after that call.
         let has_both = self.plan.strategy != Strategy::SingleCredential;
-        is_next && was_served && has_both && self.plan.hooks.revoke.is_some() && !self.is_forced
+        has_both && self.plan.hooks.revoke.is_some() && !self.is_forced
     }
 
     /// The hook of a call.

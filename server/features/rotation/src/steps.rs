@@ -97,14 +97,8 @@ pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: 
     }
 
     let force = request.force.covers(harm_of_forcing(rotation));
-    let may_leak = request.force.covers(HarmKind::Exposes);
-    if matches!(step, Step::Rollback) && !may_leak && matches!(rotation.state, State::Promoted | State::OverlapDone) {
-        let secret = kv::continuation(scope)?;
-        if scope.mount.is_local() {
-            SecretStore::ensure_not_leaked(&secret, rotation.id.0, rotation.from)?;
-        } else {
-            Box::pin(SecretStore::ensure_not_leaked_external(&secret, rotation.id.0)).await?;
-        }
+    if !request.force.covers(HarmKind::Exposes) {
+        ensure_not_leaked(scope, rotation, step).await?;
     }
 
     Ok(match step {
@@ -118,6 +112,41 @@ pub async fn event(scope: &Scope<'_>, rotation: &Rotation, step: Step, request: 
         Step::Rollback => Event::Rollback { force },
         Step::Abort => Event::Abort { force },
     })
+}
+
+/// Warns of what `force: true` overrides in a rollback or an abort. The rotation itself records a forced completion, and
+/// a call that was given up.
+pub(crate) async fn overridden(scope: &Scope<'_>, rotation: &Rotation, step: Step, force: &Accepted) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !force.is_all() || !matches!(step, Step::Rollback | Step::Abort) {
+        return warnings;
+    }
+
+    match ensure_not_leaked(scope, rotation, step).await {
+        Ok(()) => {}
+        Err(Refusal::Described(_, why)) => warnings.push(format!("forced in spite of this refusal: {why}")),
+        Err(_) => warnings.push("it is unknown whether the old value has leaked; this was forced".to_owned()),
+    }
+
+    let is_served = matches!(rotation.state, State::Canary | State::Promoted | State::OverlapDone);
+    if rotation.waits_to_revoke() || (is_served && rotation.revokes_only_unused()) {
+        warnings.push("the new value is revoked without a wait for its users; this was forced".to_owned());
+    }
+    warnings
+}
+
+/// Refuses a rollback that would bring back a leaked value.
+async fn ensure_not_leaked(scope: &Scope<'_>, rotation: &Rotation, step: Step) -> Result<(), Refusal> {
+    if step != Step::Rollback || !matches!(rotation.state, State::Promoted | State::OverlapDone) {
+        return Ok(());
+    }
+
+    let secret = kv::continuation(scope)?;
+    if scope.mount.is_local() {
+        return SecretStore::ensure_not_leaked(&secret, rotation.id.0, rotation.from);
+    }
+    Box::pin(SecretStore::ensure_not_leaked_external(&secret, rotation.id.0)).await?;
+    Ok(())
 }
 
 /// A forced step gives up a failing call, after which a credential may stay valid. Otherwise it ends a wait for programs.

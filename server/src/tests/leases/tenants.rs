@@ -68,7 +68,8 @@ fn a_forced_deletion_calls_a_system_that_is_back_before_its_backoff_ends() {
         }
 
         systems(|systems| systems.down.clear());
-        root(worker, "DELETE", "sys/tenants/shop?force=true", Value::Null).await;
+        let forced = root(worker, "DELETE", "sys/tenants/shop?force=true", Value::Null).await;
+        assert!(forced["warnings"].to_string().contains("any that cannot be revoked is dropped"), "{forced}");
         delete_all(worker).await;
         assert_eq!((worker.reader().count(Table::TenantRows).unwrap(), accounts().len()), (0, 0));
     });

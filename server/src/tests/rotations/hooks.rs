@@ -90,7 +90,10 @@ fn a_value_is_revoked_with_the_version_that_it_was_applied_with() {
                     let mut edited = root.read("").await;
                     edited["level"] = json!(step);
                     root.write("app", edited).await;
-                    assert!(root.step(step, body).await["code"].is_null());
+                    let answer = root.step(step, body).await;
+                    assert!(answer["code"].is_null());
+                    let is_warned = answer["warnings"].to_string().contains("without a wait for its users");
+                    assert_eq!(is_warned, step == "rollback", "{answer}");
                 }
             }
         },
