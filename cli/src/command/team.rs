@@ -1,5 +1,7 @@
 //! `team`: keeps the people, machines, groups and entries in one file.
 
+use std::collections::HashSet;
+
 use clap::{Args, Subcommand};
 use keyward_api::connection::ConnectionQuery;
 use keyward_api::outcome::Accepted;
@@ -110,7 +112,11 @@ fn apply(session: &mut Session, given: &Apply) -> Result<(), CliError> {
 /// Ends a dry run, a plan that is refused, or one without changes.
 fn finish_unapplied(session: &mut Session, given: &Apply, plan: &TeamPlan) -> Result<(), CliError> {
     print_document(session, plan)?;
-    if !plan.refusals.is_empty() {
+
+    // A refusal that is also listed as changed is drift that must be mended by hand, and no mistake in the file.
+    let changed: HashSet<_> = plan.outcome.changed.iter().collect();
+    let is_drift = given.dry_run && plan.refusals.iter().all(|reason| changed.contains(reason));
+    if !plan.refusals.is_empty() && !is_drift {
         print_revocations(session, plan)?;
         let reasons: Vec<_> = plan.refusals.iter().map(|reason| printable(reason)).collect();
         return Err(CliError::Absent(
@@ -126,6 +132,10 @@ fn finish_unapplied(session: &mut Session, given: &Apply, plan: &TeamPlan) -> Re
     given.force.clone().in_preview(true).confirm(plan.outcome.findings.clone())?;
     let approval = if plan.needs_approval { ", which will need an approval" } else { "" };
     print_text(session, &format!("the server differs from the file by {}{approval}\n", changes(plan)))?;
+    if !plan.refusals.is_empty() {
+        let reasons = lines("  ", &plan.refusals);
+        print_text(session, &format!("this file cannot be applied until this is mended by hand:\n{reasons}"))?;
+    }
     Err(CliError::Quiet(EXIT_DIFFERS))
 }
 

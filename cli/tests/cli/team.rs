@@ -63,3 +63,15 @@ fn a_file_from_powershell_is_read_and_a_cut_one_is_refused() {
     assert!(home.run("team apply team.toml").expect(2).err.contains("line 10: the last line must be `[end]`"));
     assert_eq!(home.out("team export"), TEAM);
 }
+
+#[test]
+fn a_login_that_no_file_can_describe_is_drift_and_is_refused() {
+    let home = Home::new();
+    home.write("team.toml", TEAM);
+    home.out("team apply team.toml");
+    home.out("write auth/approle/role/billing bind_secret_id=false token_bound_cidrs=127.0.0.1/32");
+
+    let drift = home.run("team apply team.toml -dry-run").expect(3).out;
+    assert!(drift.contains("line 5: `billing` logs in without a secret id"), "{drift}");
+    home.run("team apply team.toml").expect(2);
+}

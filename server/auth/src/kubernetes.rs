@@ -18,6 +18,7 @@ use keyward_core::tables::engine::Login;
 use keyward_wire::fields::Field;
 
 pub use self::config::reviewer_end_s;
+pub use self::role::{PodRole, pod_role};
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
 

@@ -415,3 +415,25 @@ fn a_program_that_leaves_the_group_which_gave_its_access_is_a_finding() {
         root.apply(&outside.replace("[\"ann\"]", "[\"billing\"]")).await;
     });
 }
+
+#[test]
+fn a_purpose_or_a_binding_that_a_program_in_use_may_not_meet_is_a_finding() {
+    on_a_node(async |worker, _| {
+        let root = Caller::with_team(worker).await;
+        let limited = |purposes: &str| edited(&[("offline = \"7d\"", format!("purpose = \"{purposes}\"").as_str())]);
+        let bound = edited(&[("billing = {}", "billing = { bind = true }")]);
+        for file in [&limited("charge"), &bound] {
+            assert!(root.plan(file).await["outcome"]["findings"][0].is_null());
+        }
+
+        assert!(root.machine("billing").await.reads("prod/billing").await);
+        root.refused(&bound, "could no longer log in without a binding").await;
+        root.refused(&limited("charge"), "only for certain purposes").await;
+
+        root.post(APPLY, json!({ "file": limited("charge"), "force": ["in-use"] })).await;
+        root.refused(&limited("refund"), "only for certain purposes").await;
+        root.apply(&limited("charge,refund")).await;
+        root.refused(&limited("refund"), "only for certain purposes").await;
+        root.apply(TEAM).await;
+    });
+}

@@ -302,3 +302,21 @@ class TeamInGit(unittest.TestCase):
         for branch, logs_in in (("main", False), ("release", True)):
             jwt = self.issuer.sign(**claims, ref=f"refs/heads/{branch}")
             self.assertEqual(bool(self.log_in("github-deploy/login", role="deploy", jwt=jwt)), logs_in, branch)
+
+        # A role that has lost its branch by hand is drift, which the file mends.
+        path = "auth/github-deploy/role/deploy"
+        role = self.node.root.read(path)["data"]
+        loose = {name: value for name, value in role["bound_claims"].items() if name != "ref"}
+        self.node.root.write_data(path, data={"role_type": "jwt", "bound_claims": loose})
+        self.assertIn("`ref`", self.shell("keyward team apply team.toml -dry-run", status=3))
+        self.shell("keyward team apply team.toml")
+        self.assertEqual(self.node.root.read(path)["data"]["bound_claims"], role["bound_claims"])
+
+        # Another CA and a second role are drift too, which it refuses.
+        listed = (FOLDER / "team.toml").read_text()
+        (FOLDER / "other.toml").write_text(listed.replace(f", issuer_ca = {json.dumps(authority)}", ""))
+        self.assertIn("another `issuer_ca`", self.shell("keyward team apply other.toml -dry-run", status=3))
+        self.shell("keyward team apply other.toml", status=2)
+        second = {name: role[name] for name in ("role_type", "user_claim", "bound_audiences", "bound_claims")}
+        self.node.root.write_data(f"{path}-2", data=second)
+        self.assertIn("each of the 2 roles", self.shell("keyward team apply team.toml -dry-run", status=3))

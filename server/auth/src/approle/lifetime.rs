@@ -77,6 +77,11 @@ pub struct Stop {
     pub is_replaced: bool,
 }
 
+/// Whether an AppRole's mount has this role, and its logins need a secret ID.
+pub fn needs_secret_id(worker: &Worker, mount: &Mount, name: &str) -> Result<bool, Refusal> {
+    Ok(rows::role(&mut Applied::of(worker)?, mount.id, name)?.is_some_and(|role| role.bind_secret_id))
+}
+
 /// `None` unless the mount is an AppRole's, and has this role, which needs a secret ID.
 pub fn summary(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Summary>, Refusal> {
     if mount.kind != super::ENGINE.kind {

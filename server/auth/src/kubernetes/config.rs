@@ -48,8 +48,8 @@ keyward_wire::settings! {
     /// The settings that a read returns. Fields are named after the API parameters.
     #[derive(Serialize, Deserialize)]
     pub(super) struct PublicConfig {
-        kubernetes_host: String,
-        kubernetes_ca_cert: String,
+        pub(super) kubernetes_host: String,
+        pub(super) kubernetes_ca_cert: String,
         #[param(restricts)]
         pub(super) pem_keys: Vec<String>,
         pub(super) issuer: String,

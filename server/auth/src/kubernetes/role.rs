@@ -51,6 +51,42 @@ pub(super) enum AliasSource {
     Name,
 }
 
+/// The settings that say which pods a role admits. None of this is secret.
+pub struct PodRole {
+    /// `NAMESPACE/SERVICE_ACCOUNT`, if the role names just one and makes that the alias.
+    pub account: Option<String>,
+    /// The audience that a token needs; empty for any.
+    pub audience: String,
+    /// The API server of the cluster.
+    pub host: String,
+    /// Its CA, in PEM.
+    pub authority: String,
+}
+
+/// Reads a role; `None` if it or the configuration is missing. It checks no right.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn pod_role(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<PodRole>, Refusal> {
+    let Some(role) = entries::find::<Role>(worker, mount, name)? else { return Ok(None) };
+    let Some(config) = parsed::load::<super::config::Config>(worker, mount.id, entries::CONFIG)? else {
+        return Ok(None);
+    };
+
+    let account = match (role.namespaces.as_slice(), role.names.as_slice(), role.alias_name_source) {
+        ([namespace], [account], AliasSource::Name) if role.selector.is_empty() => {
+            Some(format!("{namespace}/{account}"))
+        }
+        _ => None,
+    };
+    Ok(Some(PodRole {
+        account,
+        audience: role.audience.clone(),
+        host: config.public.kubernetes_host.clone(),
+        authority: config.public.kubernetes_ca_cert.clone(),
+    }))
+}
+
 impl TokenRole for Role {
     fn obstacle(&self, _: &Worker, _: &Mount, token: &Token) -> Result<Option<&'static str>, Refusal> {
         let lacks = |patterns: &[String], key: &str| {

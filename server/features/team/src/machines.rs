@@ -34,6 +34,9 @@ use crate::steps::Steps;
 /// The longest address, repository, branch or service account.
 const BINDING_BYTES_MAX: usize = 512;
 
+/// The audience of the token with which a pod logs in.
+pub(crate) const POD_AUDIENCE: &str = "keyward";
+
 const NOT_IN_CLUSTER: &str = "no cluster is connected: give its API server as `issuer`, or configure `auth/kubernetes`";
 
 /// The login of a new job or pod.
@@ -216,7 +219,7 @@ impl<'a> Pod<'a> {
             "bound_service_account_names": [self.account],
             "bound_service_account_namespaces": [self.namespace],
             "alias_name_source": "serviceaccount_name",
-            "audience": "keyward",
+            "audience": POD_AUDIENCE,
             "token_ttl": "1h",
         });
         steps.create(&format!("{}role/{name}", mount.path), &role).await.map(drop)

@@ -249,7 +249,7 @@ impl Command<'_> {
         for change in &self.plan.changes {
             self.change_subject(draft, &change.action, is_approved)?;
             // The audit finds the other changes of members in the command's rows.
-            if change.gain == Gain::Newcomer || matches!(change.action, Action::Bind(..) | Action::Branch(..)) {
+            if change.gain == Gain::Newcomer || matches!(change.action, Action::Bind(..) | Action::Claims(_)) {
                 sentences.push(Sentence::of_right(change.text.clone()));
             }
         }
@@ -286,13 +286,15 @@ impl Command<'_> {
             }),
             Action::Bind(id, binds) => set_binding(draft, *id, *binds),
             Action::PassOn(id, is_set) => passes_on::set(draft, *id, *is_set),
-            Action::Branch(login, system, branch) => {
-                settings::set_branch(draft, login, *system, branch)?;
+            Action::Claims(claims) => {
+                if !settings::set_claims(draft, claims)? {
+                    return Err(changed_meanwhile());
+                }
                 if is_approved {
                     return Ok(());
                 }
-                let action = format_args!("changed the branch at `{}`", login.mount.path);
-                self.administrator.note(draft, Target::Mount(login.mount.id), action)
+                let action = format_args!("changed the claims at `{}`", claims.mount.path);
+                self.administrator.note(draft, Target::Mount(claims.mount.id), action)
             }
             Action::Role(id, role, is_given) => update_entity(draft, *id, |entity| {
                 entity.policies.retain(|policy| policy != role.policy());

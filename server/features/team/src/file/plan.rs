@@ -5,6 +5,7 @@
 mod entries;
 mod groups;
 mod harm;
+mod logins;
 mod members;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -15,7 +16,7 @@ use keyward_api::team::{NewMachine, NewPerson};
 use keyward_api::team_file::TeamPlan;
 use keyward_approvals::Settings;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::names::{self, Kind, Login, Party};
+use keyward_core::pipeline::names::{self, Kind, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_model::Id;
@@ -23,7 +24,7 @@ use keyward_model::Id;
 use super::roster::{Known, Roster};
 use super::text::{Line, TeamFile};
 use crate::access::listed::EntryEdit;
-use crate::machines::ci::System;
+use crate::machines::settings::ClaimsChange;
 use crate::members::roles::Role;
 use crate::steps::Steps;
 
@@ -36,6 +37,8 @@ pub(super) struct Plan {
     pub(super) accounts: Vec<Party>,
     /// The rules that its entries were compared with.
     pub(super) rules: Arc<ActiveRules>,
+    /// The refusals that are differences of the server, and no mistakes in the file.
+    differences: Vec<String>,
     skipped: BTreeSet<String>,
     unmanaged: Vec<String>,
     next_steps: Vec<String>,
@@ -63,7 +66,7 @@ pub(super) enum Action {
     Disable(Id),
     Bind(Id, bool),
     PassOn(Id, bool),
-    Branch(Login, System, String),
+    Claims(Box<ClaimsChange>),
     Role(Id, Role, bool),
     Membership { group: Id, member: Id, is_group: bool, joins: bool },
     Entry(Box<EntryEdit>),
@@ -106,6 +109,8 @@ struct Planner<'p, 'a> {
     names_in_use: Option<HashSet<String>>,
     /// The caller, if the file would end their administration and the plan does not.
     spared: Option<Id>,
+    /// The machines whose present logins may be refused after the plan, each with the words for that.
+    restricted: Vec<(Id, &'static str)>,
 }
 
 impl Plan {
@@ -120,6 +125,7 @@ impl Plan {
             refusals: Vec::new(),
             accounts: Vec::new(),
             rules: Arc::clone(&roster.rules),
+            differences: Vec::new(),
             skipped: BTreeSet::new(),
             unmanaged: roster.parties.iter().filter(is_unmanaged).map(|known| known.party.name.clone()).collect(),
             next_steps: Vec::new(),
@@ -136,6 +142,7 @@ impl Plan {
             parents: HashMap::new(),
             names_in_use: None,
             spared: None,
+            restricted: Vec::new(),
         };
 
         Box::pin(planner.members(file, address)).await?;
@@ -171,7 +178,7 @@ impl Plan {
         for change in &self.changes {
             let list = match &change.action {
                 Action::Entry(edit) if edit.before.is_some() && edit.after.is_some() => &mut outcome.changed,
-                Action::Bind(..) | Action::PassOn(..) | Action::Branch(..) => &mut outcome.changed,
+                Action::Bind(..) | Action::PassOn(..) | Action::Claims(_) => &mut outcome.changed,
                 Action::Disable(_) | Action::Role(_, _, false) | Action::Membership { joins: false, .. } => {
                     &mut outcome.removed
                 }
@@ -180,6 +187,7 @@ impl Plan {
             };
             list.push(change.text.clone());
         }
+        outcome.changed.extend_from_slice(&self.differences);
 
         TeamPlan {
             outcome,
@@ -227,6 +235,12 @@ impl<'p> Planner<'p, '_> {
             }
         }
         self.plan.changes.push(change);
+    }
+
+    /// Refuses a difference that only a change by hand mends. It is listed as changed too, so a dry run finds drift.
+    fn refuse_difference(&mut self, text: String) {
+        self.plan.differences.push(text.clone());
+        self.plan.refusals.push(text);
     }
 
     /// The holder that a name in a list means; `None` for one that was removed.

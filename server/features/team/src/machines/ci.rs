@@ -18,7 +18,7 @@ use super::{Login, check_word, create_entity, was_added};
 use crate::members;
 use crate::steps::{Steps, items};
 
-pub(crate) const DEFAULT_BRANCH: &str = "main";
+pub(super) const DEFAULT_BRANCH: &str = "main";
 /// Only those who may write to the repository cause these. `pull_request_target`, `workflow_run` and `issue_comment`
 /// also have the default branch as their `ref`, but a stranger's pull request starts them.
 const GITHUB_EVENTS: &[&str] = &["push", "workflow_dispatch", "schedule", "repository_dispatch"];
@@ -127,7 +127,7 @@ impl<'a> Job<'a> {
     }
 
     /// The name is bound too, since a mistyped id is that of a stranger's project.
-    fn claims(&self) -> Value {
+    pub(crate) fn claims(&self) -> Value {
         let system = self.system;
         let mut claims = json!({ system.id_claim(): self.id, system.name_claim(): self.project });
         let Some(branch) = self.branch else {
@@ -211,7 +211,7 @@ impl System {
         format!("{}-{machine}", self.field())
     }
 
-    pub(super) const fn id_claim(self) -> &'static str {
+    pub(crate) const fn id_claim(self) -> &'static str {
         match self {
             Self::GitHub => "repository_id",
             Self::GitLab => "project_id",
@@ -244,7 +244,7 @@ impl System {
         }
     }
 
-    pub(super) fn bind_branch(self, claims: &mut Value, branch: &str) {
+    fn bind_branch(self, claims: &mut Value, branch: &str) {
         let (reference, events) = match self {
             Self::GitHub => (format!("refs/heads/{branch}"), GITHUB_EVENTS),
             Self::GitLab => (branch.to_owned(), GITLAB_SOURCES),

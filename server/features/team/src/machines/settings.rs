@@ -1,15 +1,26 @@
 //! Reads a machine's login back as the settings with which it would be added. It checks no right.
 
+use std::sync::Arc;
+
 use keyward_api::team::NewMachine;
 use keyward_auth::jwt::job;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::names::{Login, Party};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::mounts;
+use keyward_core::tables::mounts::{self, Mount};
 use keyward_state::Draft;
+use serde_json::Value;
 
 use super::ci::{DEFAULT_BRANCH, System};
+
+/// Other bound claims for the role of a job.
+pub(crate) struct ClaimsChange {
+    pub(crate) mount: Arc<Mount>,
+    pub(crate) role: String,
+    pub(crate) before: Value,
+    pub(crate) after: Value,
+}
 
 /// The name and the settings of the login, without those that are the default. `None` if `machine add` makes no such
 /// login, or the role of a job is gone.
@@ -36,7 +47,7 @@ pub(crate) fn of(worker: &Worker, party: &Party) -> Result<Option<NewMachine>, R
 }
 
 /// Whether two settings admit the same project or service account. The branch, the mount and a cluster do not count.
-pub(crate) fn is_same_caller(one: &NewMachine, other: &NewMachine) -> bool {
+pub(super) fn is_same_caller(one: &NewMachine, other: &NewMachine) -> bool {
     let system = if one.github.is_some() { System::GitHub } else { System::GitLab };
     let [issuer, other_issuer] = [one, other].map(|it| it.issuer.as_deref().unwrap_or(system.issuer()));
 
@@ -48,11 +59,14 @@ pub(crate) fn is_same_caller(one: &NewMachine, other: &NewMachine) -> bool {
         && (issuer == other_issuer || one.kubernetes.is_some())
 }
 
-/// Lets only the jobs of this branch log in with the role of `login`.
-pub(crate) fn set_branch(draft: &mut Draft<'_>, login: &Login, system: System, branch: &str) -> Result<(), Refusal> {
-    mounts::ensure_unchanged(draft, &login.mount)?;
-    let role = login.role.as_deref().ok_or(Refusal::Absent)?;
-    job::change_claims(draft, login.mount.id, role, |claims| system.bind_branch(claims, branch))
+/// Writes the new claims of a role. Returns whether it still had those with which they were compared.
+pub(crate) fn set_claims(draft: &mut Draft<'_>, change: &ClaimsChange) -> Result<bool, Refusal> {
+    mounts::ensure_unchanged(draft, &change.mount)?;
+    let mut is_current = false;
+    job::change_claims(draft, change.mount.id, &change.role, |claims| {
+        is_current = std::mem::replace(claims, change.after.clone()) == change.before;
+    })?;
+    Ok(is_current)
 }
 
 fn read_job(worker: &Worker, login: &Login, machine: &mut NewMachine) -> Result<Option<System>, Refusal> {

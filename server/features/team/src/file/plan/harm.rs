@@ -13,6 +13,7 @@ use keyward_usage::DEPENDENCE_DAYS;
 use tokio::task::coop::consume_budget;
 
 use super::{Action, Gain, Planner};
+use crate::access::listed::EntryEdit;
 use crate::file::roster::Known;
 use crate::file::text::{TeamFile, at_line};
 use crate::members::authors::ROTATING;
@@ -24,7 +25,10 @@ const USING: &[Level] = &[Level::Use];
 
 /// Entries, by holder and path.
 #[derive(Clone, Default)]
-struct Access(HashMap<Id, HashMap<String, Vec<Level>>>);
+struct Access(HashMap<Id, HashMap<String, Vec<Given>>>);
+
+/// The level of an entry, and its purposes. It needs none if they are empty.
+type Given = (Level, Vec<String>);
 
 /// A member who stays, with itself and all its groups before and after the plan.
 struct Holders {
@@ -36,9 +40,10 @@ impl Planner<'_, '_> {
     pub(super) async fn harm(&mut self, file: &TeamFile) -> Result<(), Refusal> {
         let takes_away = self.plan.changes.iter().any(|change| {
             change.gain == Gain::None
+                || matches!(&change.action, Action::Entry(edit) if reduces(edit))
                 || matches!(change.action, Action::Membership { joins: false, .. } | Action::Role(_, _, false))
         });
-        if !takes_away && self.spared.is_none() {
+        if !takes_away && self.restricted.is_empty() && self.spared.is_none() {
             return Ok(());
         }
 
@@ -128,7 +133,7 @@ impl Planner<'_, '_> {
         Ok(demoted)
     }
 
-    /// The programs, schedules and egress rules of members who stay, and lose the access that those need.
+    /// The programs, schedules and egress rules of members who stay, and lose the access or the login that those need.
     async fn losses(
         &self,
         staying: &[Party],
@@ -144,31 +149,48 @@ impl Planner<'_, '_> {
 
         // A node that does not answer must not hold up a plan that takes nothing from a machine.
         let reduced: HashSet<_> =
-            self.plan.entry_edits().filter(|edit| edit.after.is_none()).map(|edit| edit.holder).collect();
+            self.plan.entry_edits().filter(|edit| reduces(edit)).map(|edit| edit.holder).collect();
         let loses = |own: &Holders| own.before.iter().any(|id| reduced.contains(id) || !own.after.contains(id));
-        let losing: Vec<Party> = staying
-            .iter()
-            .filter(|party| party.id.and_then(|id| holders.get(&id)).is_some_and(loses))
-            .cloned()
-            .collect();
+        let mut restricted = HashMap::<Id, Vec<&str>>::new();
+        for (id, clause) in &self.restricted {
+            restricted.entry(*id).or_default().push(*clause);
+        }
+        let is_affected = |id: Id| restricted.contains_key(&id) || holders.get(&id).is_some_and(loses);
+        let losing: Vec<Party> = staying.iter().filter(|party| party.id.is_some_and(is_affected)).cloned().collect();
 
         // Only the entry is named, since a planner may not know the secrets below it.
         let reads = harm::recent_reads(context, &losing).await?;
         let mut locked_out = BTreeSet::new();
         for (party, paths) in &reads.by_machine {
-            let Some(own) = party.id.and_then(|id| holders.get(&id)) else { continue };
+            let Some((id, own)) = party.id.and_then(|id| holders.get_key_value(&id)) else { continue };
+            let name = &party.name;
+            for clause in restricted.get(id).into_iter().flatten() {
+                let text = format!("`{name}` has read secrets within {DEPENDENCE_DAYS} days, and {clause}");
+                locked_out.insert((text, "first make sure that the program can log in with the new settings"));
+            }
+
             for path in paths {
                 consume_budget().await;
                 let levels = if before.covering(&own.before, path, READING).is_some() { READING } else { USING };
-                locked_out.extend(lost(party, path, levels).map(|entry| (party.name.as_str(), entry)));
+                let Some(entry) = before.covering(&own.before, path, levels) else { continue };
+
+                // The record of a read does not say which purpose it gave, so each that was permitted must stay.
+                let left = after.purposes(&own.after, path, levels);
+                let (effect, remedy) = if left.is_empty() {
+                    ("lose it", "keep an entry for it until the program is changed")
+                } else if left.contains(&None) || before.purposes(&own.before, path, levels).is_subset(&left) {
+                    continue;
+                } else {
+                    ("keep it only for certain purposes", "first make sure that the program states one of them")
+                };
+                let text = format!(
+                    "`{name}` has used its access to {entry} within {DEPENDENCE_DAYS} days, and would {effect}"
+                );
+                locked_out.insert((text, remedy));
             }
         }
 
-        let in_use = |(name, entry): (&str, String)| {
-            let text =
-                format!("`{name}` has used its access to {entry} within {DEPENDENCE_DAYS} days, and would lose it");
-            Finding::new(HarmKind::InUse, text).remedy("keep an entry for it until the program is changed")
-        };
+        let in_use = |(text, remedy): (String, &str)| Finding::new(HarmKind::InUse, text).remedy(remedy);
         let mut findings: Vec<_> = reads.gap.into_iter().chain(locked_out.into_iter().map(in_use)).collect();
 
         let stops = |party: &Party, kind: SettingKind, path: &str| match kind {
@@ -183,31 +205,59 @@ impl Planner<'_, '_> {
     fn access(&self) -> (Access, Access) {
         let mut before = Access::default();
         for entry in &self.roster.entries {
-            before.levels(entry.holder, &entry.path).push(entry.level);
+            before.levels(entry.holder, &entry.path).push((entry.level, entry.terms.purposes.clone()));
         }
 
         let mut after = before.clone();
         for edit in self.plan.entry_edits() {
             let levels = after.levels(edit.holder, &edit.path);
-            levels.retain(|level| *level != edit.level);
-            levels.extend(edit.after.as_ref().map(|_| edit.level));
+            levels.retain(|(level, _)| *level != edit.level);
+            levels.extend(edit.after.as_ref().map(|terms| (edit.level, terms.purposes.clone())));
         }
         (before, after)
     }
 }
 
 impl Access {
-    fn levels(&mut self, holder: Id, path: &str) -> &mut Vec<Level> {
+    fn levels(&mut self, holder: Id, path: &str) -> &mut Vec<Given> {
         self.0.entry(holder).or_default().entry(path.to_owned()).or_default()
     }
 
     /// The path of the nearest entry of these holders that covers `path` with one of `levels`.
     fn covering(&self, holders: &BTreeSet<Id>, path: &str, levels: &[Level]) -> Option<String> {
-        let folders = path.rmatch_indices('/').map(|(at, _)| &path[..=at]);
         let has_entry = |place: &&str| {
             let mut given = holders.iter().filter_map(|id| self.0.get(id)?.get(*place)).flatten();
-            given.any(|level| levels.contains(level))
+            given.any(|(level, _)| levels.contains(level))
         };
-        std::iter::once(path).chain(folders).find(has_entry).map(str::to_owned)
+        places(path).find(has_entry).map(str::to_owned)
     }
+
+    /// The purposes for which these holders have one of `levels` at `path`. `None` stands for an entry that needs none.
+    fn purposes(&self, holders: &BTreeSet<Id>, path: &str, levels: &[Level]) -> BTreeSet<Option<&str>> {
+        let mut all = BTreeSet::new();
+        for place in places(path) {
+            let given = holders.iter().filter_map(|id| self.0.get(id)?.get(place)).flatten();
+            for (_, purposes) in given.filter(|(level, _)| levels.contains(level)) {
+                all.extend(purposes.iter().map(|purpose| Some(purpose.as_str())));
+                if purposes.is_empty() {
+                    all.insert(None);
+                }
+            }
+        }
+        all
+    }
+}
+
+/// A path and the folders above it, the nearest first.
+fn places(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(path).chain(path.rmatch_indices('/').map(move |(at, _)| &path[..=at]))
+}
+
+/// Whether an edit removes an entry, or takes a purpose from it.
+fn reduces(edit: &EntryEdit) -> bool {
+    let Some(before) = &edit.before else { return false };
+    edit.after.as_ref().is_none_or(|after| {
+        !after.purposes.is_empty()
+            && (before.purposes.is_empty() || before.purposes.iter().any(|purpose| !after.purposes.contains(purpose)))
+    })
 }

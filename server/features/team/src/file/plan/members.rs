@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use keyward_api::team::{NewMachine, NewPerson};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::names::Kind;
-use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_model::Id;
 use keyward_model::text::quoted;
@@ -15,8 +14,7 @@ use tokio::task::coop::consume_budget;
 use super::{Action, Change, Gain, Holder, Planner};
 use crate::file::roster::Known;
 use crate::file::text::{Line, TeamFile, at_line, on_line};
-use crate::machines::ci::DEFAULT_BRANCH;
-use crate::machines::{Method, settings};
+use crate::machines::Method;
 use crate::members::{has_login, new_name};
 use crate::sso::{self, ProviderLogin};
 
@@ -181,25 +179,24 @@ impl<'p> Planner<'p, '_> {
             }
             return Ok(());
         };
-        let aliases = self.roster.directory.members.get(&known.id).map(|it| it.aliases.as_slice()).unwrap_or_default();
         if ProviderLogin::find(self.worker, &known.party, address, &|_| true)?.is_some() {
             return Ok(());
         }
 
         let name = &known.party.name;
         let command = format!("keyward people change {} -sso={}", quoted(name), quoted(address));
-        let message = at_line(line.number, format!("`{name}` has another login: correct the file, or run `{command}`"));
-
-        // The provider may have changed the address of an account that is in use.
-        if known.is_managed && aliases.iter().any(|alias| alias.is_at_provider() && !alias.is_unused()) {
-            self.plan.skipped.insert(message);
+        let message = |state: &str| at_line(line.number, format!("`{name}` {state}, or run `{command}`"));
+        if !known.is_managed {
+            self.plan.refusals.push(message("has another login: correct the file"));
+        } else if has_login(self.worker, &known.party)? {
+            self.refuse_difference(message("has another login: correct the file"));
         } else {
-            self.plan.refusals.push(message);
+            self.plan.skipped.insert(message("has no login any more: delete this line"));
         }
         Ok(())
     }
 
-    fn refuse_taken_name(&mut self, line: usize, known: &Known) {
+    pub(super) fn refuse_taken_name(&mut self, line: usize, known: &Known) {
         let text = format!(
             "`{}` is the name of an unmanaged {} who logs in another way: choose another name, or delete this line if \
              that one is meant",
@@ -249,79 +246,6 @@ impl<'p> Planner<'p, '_> {
         let action = Action::AddMachine(holder.id, Box::new(Line { number: line.number, value: machine }));
         let change = Change::new(action, Gain::Newcomer, text).at(self.entity_path(&holder));
         self.push(Change { bound, ..change }, &[]);
-        Ok(())
-    }
-
-    fn compare_machine(&mut self, line: &Line<NewMachine>, known: &Known) -> Result<(), Refusal> {
-        let wanted = &line.value;
-        let name = &known.party.name;
-        let anew = format!("correct the file, or run `keyward machine remove {}` and add it by hand", quoted(name));
-        let stored = settings::of(self.worker, &known.party)?;
-        if stored.is_none() && !known.is_managed {
-            self.refuse_taken_name(line.number, known);
-            return Ok(());
-        }
-
-        let is_at =
-            |path: &str| known.party.logins.iter().any(|it| auth_mount_name(&it.mount) == path.trim_matches('/'));
-        let is_same = settings::is_same_caller(stored.as_ref().unwrap_or(&NewMachine::default()), wanted)
-            && wanted.mount.as_deref().is_none_or(is_at);
-        let has_lost_role =
-            if is_same { known.is_managed && !has_login(self.worker, &known.party)? } else { stored.is_none() };
-        if has_lost_role {
-            self.plan.skipped.insert(at_line(line.number, format!("`{name}` has lost its role: {anew}")));
-            return Ok(());
-        }
-        if !is_same {
-            self.plan.refusals.push(at_line(line.number, format!("`{name}` logs in another way: {anew}")));
-            return Ok(());
-        }
-        if !known.is_managed {
-            return Ok(());
-        }
-
-        let stored = stored.unwrap_or_default();
-        if wanted.id.is_some()
-            && stored.issuer_ca.as_deref().map(str::trim) != wanted.issuer_ca.as_deref().map(str::trim)
-        {
-            let text = format!("`{name}` has another `issuer_ca`, which only the `config` of its auth method changes");
-            self.plan.skipped.insert(at_line(line.number, text));
-        }
-
-        let present = stored.branch;
-        if present != wanted.branch {
-            self.compare_branch(wanted, known, present.as_deref().unwrap_or(DEFAULT_BRANCH))?;
-        }
-
-        let path = self.entity_path(&self.holder_of(known));
-        let binds = self.roster.binds(known.id);
-        if binds != wanted.bind {
-            let gain = if wanted.bind { Gain::None } else { Gain::Membership };
-            let text =
-                format!("{} `{name}` log in without binding its token", if binds { "let" } else { "no longer let" });
-            self.push(Change::new(Action::Bind(known.id, wanted.bind), gain, text).at(path.clone()), &[known.id]);
-        }
-        if passes_on::is_set(self.worker, known.id)? != wanted.passes_on {
-            let text = format!(
-                "note that `{name}` {} values on",
-                if wanted.passes_on { "passes" } else { "no longer passes" }
-            );
-            self.push(Change::new(Action::PassOn(known.id, wanted.passes_on), Gain::None, text).at(path), &[]);
-        }
-        Ok(())
-    }
-
-    fn compare_branch(&mut self, wanted: &NewMachine, known: &Known, present: &str) -> Result<(), Refusal> {
-        let Method::Job(job) = Method::of(wanted)? else { return Ok(()) };
-        let Some(branch) = job.branch.filter(|branch| *branch != present) else { return Ok(()) };
-        let Some(login) = known.party.logins.iter().find(|login| login.mount.type_name() == "jwt") else {
-            return Ok(());
-        };
-
-        let text = format!("let `{}` log in on the branch {branch}, in place of {present}", known.party.name);
-        let path = format!("{}role/{}", login.mount.path, login.role.as_deref().unwrap_or_default());
-        let action = Action::Branch(login.clone(), job.system, branch.to_owned());
-        self.push(Change::new(action, Gain::Membership, text).at(path), &[known.id]);
         Ok(())
     }
 }
