@@ -325,7 +325,8 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     let response = match (attempt.method.as_str(), copy) {
         ("oidc", _) => browser::browser_login(session, &first, attempt),
         (_, Some(copy)) => {
-            let (path, body) = (attempt.path.clone(), attempt.body.clone());
+            let path = attempt.path.clone();
+            let body = attempt.body.clone();
             let send = move || first.put(&path, &body).map(|response| response.body);
             copy.unless_down(&client.plain(), send).map_err(CliError::from)
         }

@@ -125,7 +125,8 @@ fn an_erasure_in_an_external_store_changes_nothing_until_it_is_approved() {
         let team = crate::tests::changes::Team::new(worker).await;
         team.require(1).await;
         let erase = json!({ "op": "erase", "uri": "legacy/app", "key": "API_KEY" });
-        let request = json!({ "operations": [erase], "force": ["erases"] });
+        // The reads of this test count as use.
+        let request = json!({ "operations": [erase], "force": ["erases", "in-use"] });
         let data = async |path: &str| send_request(worker, "root", "GET", path, "").await.1["data"]["data"].take();
 
         let held = team.passes("POST", "bulk", &request).await;

@@ -182,7 +182,8 @@ fn compare_job(
     }
 
     // A file cannot state a further claim, so it must not take that restriction away.
-    let (before, after) = (stored.claims, jobs.claims());
+    let before = stored.claims;
+    let after = jobs.claims();
     if let Some(claim) = claim_names(&before).find(|claim| after[*claim].is_null()) {
         return Ok(Comparison::Differs(format!("also needs the claim `{claim}` in {method}role/{role}")));
     }
