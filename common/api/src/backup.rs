@@ -47,6 +47,9 @@ pub struct BackupStatus {
     pub reset: Option<String>,
     /// The id of another live cluster with the same origin, and the evidence.
     pub second_cluster: Option<String>,
+    /// The time by which the old cluster had ended, if it ran beside this one within the last week.
+    #[cfg_attr(test, schema(format = DateTime))]
+    pub predecessor_ended: Option<String>,
     /// The reason why the list of destroyed versions is not up to date.
     pub destructions_error: Option<String>,
     /// The server's time.

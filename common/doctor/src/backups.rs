@@ -13,6 +13,7 @@ const REHEARSAL_OLD_S: u64 = 35 * 86_400;
 const FAILURE_PAGE: &str = "docs/operate/backup.md#when-a-backup-fails";
 const SCHEDULE_PAGE: &str = "docs/operate/backup.md#schedule-backups";
 const PLACEMENT_PAGE: &str = "docs/operate/backup.md#keep-backups-off-the-machines-disk";
+const SECOND_CLUSTER_PAGE: &str = "docs/operate/runbooks.md#two-clusters-are-alive";
 const REHEARSAL_PAGE: &str = "docs/operate/backup.md#rehearse-a-restore";
 
 pub(crate) fn check(status: &BackupStatus, seals: &[String], report: &mut Report) {
@@ -28,7 +29,12 @@ pub(crate) fn check(status: &BackupStatus, seals: &[String], report: &mut Report
         let why = "writes and revocations reach only one of them, and both rotate the same passwords";
         let fix =
             "systemctl disable --now keyward    # on each node of the cluster that you give up, usually the old one";
-        report.fail(Check::Server, &what, why, fix).see("docs/operate/runbooks.md#two-clusters-are-alive");
+        report.fail(Check::Server, &what, why, fix).see(SECOND_CLUSTER_PAGE);
+    } else if let Some(time) = &status.predecessor_ended {
+        let what = format!("the old cluster ran on after a recovery or restore, and has shown no life since {time}");
+        let why = "any writes and revocations that it took meanwhile are missing here";
+        let fix = "keyward audit search -from=FOLDER    # in the audit log of each old node; repeat what is missing";
+        report.warn(Check::Backups, &what, why, fix).see(SECOND_CLUSTER_PAGE);
     }
 
     rehearsal(status, seals, report);

@@ -350,6 +350,25 @@ fn a_resumed_copy_is_reported_and_not_restored_in_place_of_an_original_that_outl
 }
 
 #[test]
+fn the_end_of_an_original_that_ran_on_ends_the_alarm_and_is_remembered() {
+    let mut site = Site::start();
+    let new = launch(site.dir.path(), "new");
+    site.run(&new, RESTORE).unwrap();
+    site.run(&new, "operator resume -force").unwrap();
+    let await_field = |site: &Site, field: &str| {
+        let read = || {
+            let status = site.run(&new, "read -format=json sys/backups/status").ok()?;
+            Some(status.parse::<Value>().unwrap()["data"].take()).filter(|data| data[field].is_string())
+        };
+        suite::wait_for(field, SETTLE_MAX, read).0
+    };
+    assert!(await_field(&site, "second_cluster")["predecessor_ended"].is_null());
+
+    site.old.kill();
+    assert!(await_field(&site, "predecessor_ended")["second_cluster"].is_null());
+}
+
+#[test]
 fn going_back_keeps_spent_uses_and_ended_requests() {
     let site = Site::start();
     site.ok("auth enable approle");

@@ -41,6 +41,8 @@ const LISTING_REST_MAX: Duration = Duration::from_secs(300);
 const LISTING_REST_FACTOR: u32 = 100;
 /// A cluster that serves requests stores a piece within this time.
 const RECENT_S: i64 = 900;
+/// The time for which the end of a predecessor that ran on is reported.
+pub(crate) const END_REPORTED_S: i64 = 7 * 86_400;
 
 /// The evidence of a second cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,6 +59,9 @@ pub(crate) struct Search {
     own: Id,
     census: Census,
     began: Timestamp,
+    predecessor: Option<Id>,
+    /// The result of [`Predecessor::displaced`].
+    displaced: Option<Timestamp>,
     addresses: BTreeSet<String>,
     /// Only after a move can an original have this cluster's own id.
     has_moved: bool,
@@ -68,6 +73,7 @@ pub(crate) async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let destination = worker.app.config.backup.destination.clone();
     let has_bucket = matches!(destination, Some(Location::S3 { .. }));
     let mut list_after = Instant::now();
+    let mut displaced_at_listing: Option<Timestamp> = None;
     let mut was_slow = false;
     let turn = async |worker: &Worker| {
         let status = BackupStatus::load(worker.reader())?;
@@ -88,26 +94,42 @@ pub(crate) async fn run(worker: Rc<Worker>, mut stop: Stop) {
         }
 
         let now = worker.app.barrier.now();
+        let mut has_ended = false;
         if found.is_none() && !has_answered {
             let began = Instant::now();
-            if began < list_after {
+            if began < list_after && displaced_at_listing == search.displaced {
                 return Ok(());
             }
-            found = search.read_destinations(&worker.app, now.plus_seconds(-RECENT_S).max(status.alone_since)).await;
+            displaced_at_listing = search.displaced;
+
+            let since = now.plus_seconds(-RECENT_S).max(status.alone_since);
+            for other in search.read_destinations(&worker.app, since).await {
+                if search.is_past(&other) {
+                    has_ended |= other.stored > status.predecessor_ended;
+                } else if found.is_none() {
+                    found = Some(other);
+                }
+            }
+
             let rest = if has_bucket { LISTING_REST_MAX } else { began.elapsed() * LISTING_REST_FACTOR };
             list_after = began + rest.min(LISTING_REST_MAX);
             was_slow |= began.elapsed() > 2 * INTERVAL;
         }
 
+        has_ended |= found.is_none() && status.second_cluster.as_ref().is_some_and(|it| search.is_predecessor(it));
+
         // A later time alone is not written, or the two clusters would keep each other writing.
         let identity = |second: &SecondCluster| (second.cluster, second.place.clone());
-        if found.as_ref().map(identity) == status.second_cluster.as_ref().map(identity) {
+        if !has_ended && found.as_ref().map(identity) == status.second_cluster.as_ref().map(identity) {
             return Ok(());
         }
         let note = |status: &mut BackupStatus| {
             status.second_cluster.clone_from(&found);
             if has_answered {
                 status.alone_since = now;
+            }
+            if has_ended {
+                status.predecessor_ended = Some(now);
             }
         };
         BackupStatus::update(worker, note).await
@@ -124,11 +146,21 @@ impl Search {
     pub(crate) fn new(worker: &Worker, own: Id) -> Result<Self, Refusal> {
         let census = Census::new(worker, own);
         let locations = worker.app.config.backup.destination.iter().cloned().collect();
-        let mut search =
-            Self { own, census, began: Timestamp(0), addresses: BTreeSet::new(), has_moved: false, locations };
+        let mut search = Self {
+            own,
+            census,
+            began: Timestamp(0),
+            predecessor: None,
+            displaced: None,
+            addresses: BTreeSet::new(),
+            has_moved: false,
+            locations,
+        };
 
         if let Some(predecessor) = Predecessor::load(worker.reader()) {
             search.began = predecessor.replaced;
+            search.predecessor = Some(predecessor.cluster);
+            search.displaced = predecessor.displaced(worker.reader())?;
             search.addresses.extend(predecessor.addresses);
             search.locations.extend(predecessor.last_backup.as_deref().and_then(folder_of));
             search.locations.dedup();
@@ -163,9 +195,10 @@ impl Search {
         join_all(probes).await.into_iter().flatten().next()
     }
 
-    /// Finds a cluster that has stored a file after `since`, and after this one began.
-    pub(crate) async fn read_destinations(&self, app: &Arc<App>, since: Timestamp) -> Option<SecondCluster> {
+    /// Finds the clusters that have stored a file after `since`, and after this one began.
+    pub(crate) async fn read_destinations(&self, app: &Arc<App>, since: Timestamp) -> Vec<SecondCluster> {
         let own = self.own;
+        let mut found = Vec::new();
 
         // The pieces of a cluster without a recent backup are not worth listing.
         let oldest = since.plus_seconds(-86_400 - i64::from(app.config.backup.interval_s));
@@ -176,12 +209,26 @@ impl Search {
             for other in listed.await.unwrap_or_default() {
                 let stored = other.last_stored(app.barrier.now());
                 if stored > Some(since.max(self.began)) && self.census.is_related(other.id, &other.predecessors) {
-                    return Some(SecondCluster { cluster: other.id, place: location.to_string(), stored });
+                    found.push(SecondCluster { cluster: other.id, place: location.to_string(), stored });
                 }
+            }
+
+            // The predecessor's directory may hang in a lost region.
+            if found.iter().any(|other| !self.is_past(other)) {
+                break;
             }
         }
 
-        None
+        found
+    }
+
+    fn is_predecessor(&self, other: &SecondCluster) -> bool {
+        self.predecessor == Some(other.cluster)
+    }
+
+    /// Tells a file that the predecessor stored before it was displaced. A later one shows that it runs elsewhere.
+    fn is_past(&self, other: &SecondCluster) -> bool {
+        self.is_predecessor(other) && other.stored <= self.displaced
     }
 }
 

@@ -59,6 +59,8 @@ pub struct BackupStatus {
     /// When such a cluster stopped answering, or this one was resumed. Earlier files do not show that it is alive.
     #[serde(default)]
     pub(crate) alone_since: Timestamp,
+    /// The time at which a predecessor that had run beside this cluster was found to have ended.
+    pub(crate) predecessor_ended: Option<Timestamp>,
 }
 
 /// A finished backup.
@@ -291,6 +293,7 @@ impl BackupStatus {
             reset: None,
             second_cluster: None,
             alone_since: Timestamp(0),
+            predecessor_ended: None,
         };
         stored.filter(|status| status.cluster == cluster).unwrap_or(empty)
     }

@@ -19,6 +19,7 @@ use keyward_wire::response::ApiResponse;
 use crate::changes::progress;
 use crate::destructions::publish;
 use crate::key_names::KeyNames;
+use crate::second_cluster::END_REPORTED_S;
 use crate::status::{BackupStatus, Rehearsal, precedes_root_key};
 use crate::verdict;
 
@@ -104,6 +105,7 @@ async fn status(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         verdict,
         reset: status.reset.and_then(|reset| reset.describe(now)),
         second_cluster: status.second_cluster.as_ref().map(ToString::to_string),
+        predecessor_ended: status.predecessor_ended.filter(|at| now < at.plus_seconds(END_REPORTED_S)).map(shown),
         destructions_error: publish::error(app),
         spared_backup: status.spared_backup(context.reader()).and_then(|backup| backup.location.clone()),
         overdue: status.is_overdue(app),

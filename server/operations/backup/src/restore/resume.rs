@@ -39,7 +39,7 @@ pub(super) async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal
             search.add_move(context.worker, pause.former_addresses).await;
         }
         let found = match search.ask_nodes().await {
-            None => search.read_destinations(app, since).await,
+            None => search.read_destinations(app, since).await.into_iter().next(),
             found => found,
         };
 
