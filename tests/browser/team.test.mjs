@@ -294,12 +294,14 @@ it('adds an egress rule, a transit key, a certificate and a tenant', async () =>
   await admin.follow('Continue');
   await inspect('pki-issuers');
   await admin.open('objects?kind=pki-role&mount=pki');
-  await fill('New role', { name: 'web', allowed_domains: 'example.test' });
+  await fill('New role', { name: 'web', allowed_domains: 'example.test', allow_subdomains: true });
   await admin.submit('Create');
   await fill('Edit', { ttl: '1h' });
   await admin.submit('Save');
-  assert.deepEqual((await root.get('pki/roles/web')).data.allowed_domains, ['example.test']);
-  await fill('Issue', { common_name: 'localhost' });
+  const role = (await root.get('pki/roles/web')).data;
+  assert.deepEqual(role.allowed_domains, ['example.test']);
+  assert.deepEqual([role.allow_wildcard_certificates, role.allow_localhost, role.allow_ip_sans], [false, false, false]);
+  await fill('Issue', { common_name: 'web.example.test' });
   await admin.press('Issue');
   const serial = await admin.shown('Serial number');
   await admin.open(`object?kind=pki-certificate&mount=pki&name=${serial}`);

@@ -78,6 +78,11 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + '
     fn harm(&self, _: &mut Draft<'_>, _mount: Id, _name: &str) -> Result<Option<String>, Refusal> {
         Ok(None)
     }
+    /// Returns the rights that it newly gives to callers whom it does not name. Unlike [`Self::harm`], this may be meant,
+    /// so it stops only a guarded write, and no login.
+    fn exposure(&self, _before: Option<&Self>, _name: &str) -> Option<Finding> {
+        None
+    }
     /// Returns its settings that give a login its entity and its groups, if it has such.
     fn placement(&self) -> Option<Placement> {
         None
@@ -351,8 +356,15 @@ pub(super) async fn write<T: Entry>(
             complete(&mut entry);
         }
 
+        let harm = entry.harm(draft, mount, &name)?;
+        if harm.is_none() && context.request.is_guarded() {
+            let before: Option<T> = get(draft, mount, &path)?;
+            let findings = Vec::from_iter(entry.exposure(before.as_ref(), &name));
+            Refusal::unless_accepted(&context.request.accepted(), findings)?;
+        }
+
         let mut own_warnings = entry.own_warnings();
-        own_warnings.extend(refuse_if_guarded(context, Vec::from_iter(entry.harm(draft, mount, &name)?))?);
+        own_warnings.extend(refuse_if_guarded(context, Vec::from_iter(harm))?);
 
         if let Some(placement) = entry.placement()
             && Placement::is_guarded(context, &administrator, draft)?

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::changes::Team;
 use crate::testing::people::{as_root, person, policy};
-use crate::testing::{activate_rules, execute_request, on_a_node, request_with, send_request};
+use crate::testing::{activate_rules, execute_request, on_a_node, request_with, send_forced, send_request};
 
 const NAME: &str = "web.example.com";
 const HOUR: i64 = 3600;
@@ -97,6 +97,46 @@ fn every_source_of_names_is_limited_and_a_change_applies_at_once() {
         pki.refuses("issue/web", with("ttl", "1h"), "only had usage").await;
         pki.send("DELETE", "roles/web", &json!({})).await;
         pki.refuses("issue/web", with("ttl", "1h"), "unknown role").await;
+    });
+}
+
+#[test]
+fn keywards_clients_allow_localhost_and_wildcards_only_on_request() {
+    on_a_node(async |worker, _| {
+        let pki = Pki::mount(worker).await;
+        let subdomains = json!({ "allowed_domains": "example.com", "allow_subdomains": true });
+        let named = json!({ "allowed_domains": "localhost,*.example.com", "allow_bare_domains": true });
+        let declined =
+            json!({ "allow_any_name": true, "allow_localhost": false, "allow_wildcard_certificates": false });
+
+        // Each case: the role, its settings, and whether it then allows `localhost` and wildcards.
+        for (name, settings, allowed) in [
+            ("new", subdomains.clone(), [false, false]),
+            ("new", subdomains.clone(), [false, false]),
+            ("given", json!({ "allow_localhost": true, "allow_wildcard_certificates": true }), [true, true]),
+            ("named", named, [true, true]),
+            ("any", json!({ "allow_any_name": true }), [false, true]),
+            // This role was made with Vault's defaults.
+            ("web", subdomains, [true, true]),
+            ("web", declined, [false, false]),
+        ] {
+            let (status, role) = send_forced(worker, "POST", &format!("pki/roles/{name}"), &settings.to_string()).await;
+            assert_eq!(status, 200, "{role}");
+            let found = ["allow_localhost", "allow_wildcard_certificates"].map(|flag| role["data"][flag].as_bool());
+            assert_eq!(found, allowed.map(Some), "{name}: {settings}");
+        }
+
+        pki.patch("roles/new", json!({ "key_type": "ec", "key_bits": 256, "ttl": "1h" })).await;
+        for (name, setting) in [("*.example.com", "allow_wildcard_certificates"), ("localhost", "allow_localhost")] {
+            for field in ["common_name", "alt_names"] {
+                pki.refuses("issue/new", with(field, name), &format!("patch the role with {setting}=true")).await;
+            }
+            pki.patch("roles/new", json!({ setting: true })).await;
+            pki.post("issue/new", with("common_name", name)).await;
+        }
+
+        let (_, foreign) = pki.send("POST", "issue/new", &with("common_name", "*.example.org")).await;
+        assert_eq!(foreign["errors"], json!(["common name *.example.org not allowed by this role"]));
     });
 }
 

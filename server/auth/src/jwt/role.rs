@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::outcome::{Finding, HarmKind};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::login::Settings;
@@ -147,6 +148,21 @@ impl Entry for Role {
         Ok(config.filter(Config::is_open).and_then(|_| self.harm_at_open_issuer(name)))
     }
 
+    fn exposure(&self, before: Option<&Self>, name: &str) -> Option<Finding> {
+        let earlier = before.map(Self::policies_for_anybody).unwrap_or_default();
+        let given: Vec<&str> = self.policies_for_anybody().difference(&earlier).copied().collect();
+        if given.is_empty() {
+            return None;
+        }
+
+        let text = format!(
+            "the role `{name}` binds only the audience, which many issuers let any caller choose, so all their \
+             callers would get `{}`",
+            given.join("`, `")
+        );
+        Some(Finding::new(HarmKind::Exposes, text).remedy("name the caller in `bound_subject` or `bound_claims`"))
+    }
+
     fn placement(&self) -> Option<Placement> {
         Some(Placement {
             entity: json!({ "user_claim": self.user_claim, "user_claim_json_pointer": self.user_claim_json_pointer }),
@@ -180,6 +196,14 @@ impl Role {
                  its `bound_claims`"
             )
         })
+    }
+
+    /// The policies that it gives to everybody who has a token for its audience. Every login gets `default`.
+    fn policies_for_anybody(&self) -> BTreeSet<&str> {
+        if self.role_type != Kind::Jwt || self.binds_caller() {
+            return BTreeSet::new();
+        }
+        self.token.policies.iter().map(String::as_str).filter(|policy| *policy != "default").collect()
     }
 
     /// Whether it has a bound besides the audience.

@@ -25,7 +25,7 @@ pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
     Ok(ApiResponse::data(&describe(&role)))
 }
 
-/// A patch keeps the settings that it leaves out, and a write resets them.
+/// A patch keeps the settings that it leaves out, and a write resets them, except as [`narrow_defaults`] says.
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     if !is_valid_name(name) {
         return Err(Refusal::UnsupportedPath);
@@ -44,6 +44,10 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         };
         let mut warnings = Vec::new();
         apply(context.params, &authority, &mut role, &mut warnings)?;
+        if context.request.operation != Operation::Patch && context.request.is_from_keyward() {
+            narrow_defaults(context.params, ROLES.get(draft, mount, name)?.as_ref(), &mut role)?;
+        }
+
         ROLES.put(draft, mount, name, &role)?;
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
         Ok((role, warnings))
@@ -112,6 +116,22 @@ fn apply(
         templates.extend(&role.allowed_uri_sans);
     }
     warnings.extend(templates.into_iter().filter_map(|pattern| keyward_policy::template::warning(pattern)));
+    Ok(())
+}
+
+/// Replaces Vault's defaults, which allow `localhost` and wildcards, for Keyward's own clients. A role allows them only
+/// if its names ask for them, or if the `stored` role did: a repeated write must not stop the renewal of a certificate.
+fn narrow_defaults(params: &Params<'_>, stored: Option<&Role>, role: &mut Role) -> Result<(), Refusal> {
+    if params.bool("allow_localhost")?.is_none() {
+        let is_named = role.allowed_domains.iter().any(|domain| domain.eq_ignore_ascii_case("localhost"));
+        role.allow_localhost = is_named || stored.is_some_and(|stored| stored.allow_localhost);
+    }
+
+    if params.bool("allow_wildcard_certificates")?.is_none() {
+        let is_named = role.allow_bare_domains && role.allowed_domains.iter().any(|domain| domain.starts_with("*."));
+        role.allow_wildcard_certificates =
+            is_named || role.allow_any_name || stored.is_some_and(|stored| stored.allow_wildcard_certificates);
+    }
     Ok(())
 }
 

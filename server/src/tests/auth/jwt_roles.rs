@@ -1,14 +1,16 @@
-//! A role for a public CI service must bind more than its audience.
+//! A role must bind more than its audience if it gives policies, or is for a public CI service.
 
 use std::rc::Rc;
 
 use http::HeaderValue;
+use keyward_api::error::GUARD_HEADER;
+use keyward_api::outcome::FORCE_HEADER;
 use keyward_core::pipeline::pep;
 use serde_json::{Value, json};
 
 use super::access_tokens::trust;
 use crate::testing::people::as_root;
-use crate::testing::{on_a_node, request, send_request};
+use crate::testing::{execute_request, on_a_node, request, request_with, send_request};
 
 #[test]
 fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
@@ -19,7 +21,7 @@ fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
         let write = async |path: &str, body: &Value, is_guarded: bool| {
             let mut request = request(worker, "root", "PUT", &format!("auth/ci/{path}"), &body.to_string());
             if is_guarded {
-                request.headers.insert(keyward_api::error::GUARD_HEADER, HeaderValue::from_static("true"));
+                request.headers.insert(GUARD_HEADER, HeaderValue::from_static("true"));
             }
             let response = pep::enforce(worker, &Rc::new(request)).await.unwrap();
             let body = String::from_utf8(response.body(keyward_model::Id::ZERO)).unwrap();
@@ -66,6 +68,52 @@ fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
             let (status, answer) = send_request(worker, "root", "POST", "auth/token/renew", &token).await;
             assert_eq!(status, if is_open { 400 } else { 200 }, "{answer}");
             write("role/job", &bound, true).await;
+        }
+    });
+}
+
+#[test]
+fn policies_for_every_caller_of_any_issuer_need_force() {
+    on_a_node(async |worker, _| {
+        let key = trust(worker).await;
+        let keys = as_root(worker, "GET", "sys/oauth/issuers/sso", Value::Null).await["data"]["public_keys"].take();
+        as_root(worker, "POST", "sys/auth/ci", json!({ "type": "jwt" })).await;
+        as_root(worker, "POST", "auth/ci/config", json!({ "jwt_validation_pubkeys": keys })).await;
+        let role = |policies: &str, subject: &str| {
+            json!({
+                "role_type": "jwt", "user_claim": "sub", "bound_audiences": "a", "bound_subject": subject,
+                "token_policies": policies,
+            })
+        };
+
+        // Each case: the role, its settings, the accepted kind, and the policies that the refusal names.
+        for (name, settings, force, exposed) in [
+            ("job", role("shop", ""), "drops", Some("shop")),
+            ("job", role("shop", "deploy"), "drops", None),
+            ("job", role("shop", ""), "drops", Some("shop")),
+            ("job", role("shop", ""), "exposes", None),
+            ("job", role("shop", ""), "drops", None),
+            ("job", role("bank,shop", ""), "drops", Some("bank")),
+            ("plain", role("default", ""), "drops", None),
+        ] {
+            let fields = [("x-vault-token", "root"), (GUARD_HEADER, "true"), (FORCE_HEADER, force)];
+            let write = request_with(worker, &fields, "PUT", &format!("auth/ci/role/{name}"), &settings.to_string());
+            let (status, answer) = execute_request(worker, write).await;
+            assert_eq!(status, if exposed.is_some() { 409 } else { 204 }, "{settings}: {answer}");
+            if let Some(policy) = exposed {
+                let finding = &answer["findings"][0];
+                assert_eq!(finding["kind"], "exposes");
+                assert!(finding["text"].as_str().unwrap().ends_with(&format!("would get `{policy}`")), "{finding}");
+            }
+        }
+
+        // Vault's clients are not asked, and the roles of both admit their callers.
+        as_root(worker, "POST", "auth/ci/role/other", role("shop", "")).await;
+        for name in ["job", "other"] {
+            let login = json!({ "role": name, "jwt": key.token(worker, &json!({ "aud": "a" })) });
+            let (status, answer) = send_request(worker, "", "POST", "auth/ci/login", &login.to_string()).await;
+            assert_eq!(status, 200, "{answer}");
+            assert_eq!(answer["auth"]["token_policies"], json!(["default", "shop"]));
         }
     });
 }

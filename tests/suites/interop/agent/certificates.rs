@@ -33,6 +33,8 @@ kept the role example.internal
 $ keyward read -format=json pki/roles/example.internal
 …\"ttl\": 3600,
 $ keyward pki issue localhost # exit code 2
+$ keyward pki issue '*.example.internal' # exit code 2
+…allow_wildcard_certificates=true…
 $ keyward pki issue a.b.example.internal -out=token # exit code 1
 $ keyward pki revoke tls/web.example.internal.crt
 revoked …

@@ -134,7 +134,7 @@ fn every_method_logs_in_over_tls_under_every_name() {
         "kv put secret/db password=hunter1",
         "auth enable -path=ci jwt",
         "write auth/ci/config jwt_validation_pubkeys=@public",
-        "write auth/ci/role/web role_type=jwt user_claim=sub bound_audiences=keyward token_policies=app",
+        "write auth/ci/role/web role_type=jwt user_claim=sub bound_audiences=keyward bound_subject=system:serviceaccount:shop:web token_policies=app",
         "auth enable kubernetes",
         &format!(
             "write auth/kubernetes/config kubernetes_host={address} kubernetes_ca_cert=@vault-ca.pem disable_local_ca_jwt=true local_validation=true issuer=test pem_keys=@public"

@@ -44,6 +44,14 @@ pub(super) struct Setup<'a> {
     pub(super) domain: &'a str,
 }
 
+/// The settings in which the roles for tokens and for ACME differ.
+#[derive(Clone, Copy)]
+struct RoleLimits {
+    key_type: &'static str,
+    allow_ip_sans: bool,
+    allow_wildcards: bool,
+}
+
 pub(super) fn run(session: &mut Session, client: &Client, arguments: &Init) -> Result<(), CliError> {
     let mount = &arguments.mount;
     let address = mount_address(client, mount, arguments.url.as_deref())?;
@@ -80,7 +88,8 @@ fn configure(session: &mut Session, client: &Client, arguments: &Init, address: 
     let address = setup.address(address, arguments.url.is_some())?;
     let plain = setup.plain_address(&address)?;
     setup.authority(plain.as_deref())?;
-    setup.role(domain, "ec", arguments.allow_ip_sans)?;
+    setup
+        .role(domain, RoleLimits { key_type: "ec", allow_ip_sans: arguments.allow_ip_sans, allow_wildcards: false })?;
     let directory = if arguments.acme { Some(setup.acme(&address)?) } else { None };
     let summary = json!({ "mount": mount.name(), "role": domain, "url": address, "acme_directory": directory });
     session.output.print_details(&summary, &[])?;
@@ -227,7 +236,8 @@ impl Setup<'_> {
         json!({ "common_name": name, "exclude_cn_from_sans": true, "key_type": "ec", "not_after": end.rfc3339() })
     }
 
-    fn role(&mut self, name: &str, key_type: &str, allow_ip_sans: bool) -> Result<(), CliError> {
+    fn role(&mut self, name: &str, limits: RoleLimits) -> Result<(), CliError> {
+        let RoleLimits { key_type, allow_ip_sans, allow_wildcards } = limits;
         let path = format!("roles/{name}");
         let stored = self.read(&path)?;
         if allow_ip_sans && stored["allow_ip_sans"] == false {
@@ -243,6 +253,7 @@ impl Setup<'_> {
             "allow_bare_domains": true,
             "allow_subdomains": true,
             "allow_localhost": false,
+            "allow_wildcard_certificates": allow_wildcards,
             "allow_ip_sans": allow_ip_sans,
             "key_type": key_type,
             // By default, cert-manager sends an RSA key and no common name.
@@ -259,7 +270,8 @@ impl Setup<'_> {
     /// Returns the directory. Its role is a second one, because ACME clients choose the type of their keys.
     fn acme(&mut self, address: &str) -> Result<String, CliError> {
         let role = format!("{}_acme", self.domain);
-        self.role(&role, "any", false)?;
+        // An ACME client gets a wildcard only if it proves control of the domain's DNS.
+        self.role(&role, RoleLimits { key_type: "any", allow_ip_sans: false, allow_wildcards: true })?;
 
         let mut config = self.read("config/acme")?;
         let policy = format!("role:{role}");

@@ -25,6 +25,9 @@ const TTL: Field = Field::duration("ttl", "Lifetime");
 const DOMAINS: Field = Field::list("allowed_domains", "Domains").hint("Separated by commas.");
 const SUBDOMAINS: Field = Field::flag("allow_subdomains", "Allow names below them");
 const BARE_DOMAINS: Field = Field::flag("allow_bare_domains", "Allow the domains themselves");
+const WILDCARDS: Field = Field::flag("allow_wildcard_certificates", "Allow wildcards");
+const LOCALHOST: Field = Field::flag("allow_localhost", "Allow localhost");
+const IP_ADDRESSES: Field = Field::flag("allow_ip_sans", "Allow IP addresses");
 const MAX_TTL: Field = Field::duration("max_ttl", "Longest lifetime");
 const ISSUED: &[(&str, &str)] = &[
     ("Certificate", "/data/certificate"),
@@ -130,9 +133,19 @@ const ROLES: Kind = Kind {
     forms: &[
         Form {
             label: "New role",
-            advice: "A role limits the names and the lifetime of certificates. A new one also allows localhost and IP \
-                     addresses, until you change that under Edit.",
-            fields: &[DOMAINS, SUBDOMAINS, BARE_DOMAINS, KEY_TYPE, TTL, MAX_TTL, OTHERS],
+            advice: "A role limits the names and the lifetime of certificates.",
+            fields: &[
+                DOMAINS,
+                SUBDOMAINS,
+                BARE_DOMAINS,
+                WILDCARDS,
+                LOCALHOST,
+                IP_ADDRESSES,
+                KEY_TYPE,
+                TTL,
+                MAX_TTL,
+                OTHERS,
+            ],
             ..Form::NEW
         },
         Form {
@@ -156,16 +169,7 @@ const ROLES: Kind = Kind {
         },
         Form {
             verb: Verb::Patch,
-            fields: &[
-                DOMAINS,
-                SUBDOMAINS,
-                BARE_DOMAINS,
-                Field::flag("allow_localhost", "Allow localhost"),
-                Field::flag("allow_ip_sans", "Allow IP addresses"),
-                TTL,
-                MAX_TTL,
-                OTHERS,
-            ],
+            fields: &[DOMAINS, SUBDOMAINS, BARE_DOMAINS, WILDCARDS, LOCALHOST, IP_ADDRESSES, TTL, MAX_TTL, OTHERS],
             ..Form::EDIT
         },
         Form { advice: "Its certificates stay valid.", ..Form::DELETE },

@@ -33,13 +33,15 @@ pub(crate) fn check_names(role: &Role, caller: Option<&Subject>, names: &Names) 
 
     let domains = patterns(&role.allowed_domains, role.allowed_domains_template, caller);
     if !common_name.is_empty() && !allows_common_name(role, &domains, common_name) {
-        return Err(format!("common name {common_name} not allowed by this role"));
+        let advice = missing_setting(role, &domains, common_name);
+        return Err(format!("common name {common_name} not allowed by this role{advice}"));
     }
     if !serial_number.is_empty() && !role.allowed_serial_numbers.iter().any(|it| glob(it, serial_number)) {
         return Err(format!("serial_number {serial_number} not allowed by this role"));
     }
     if let Some(name) = dns.iter().find(|name| name.contains('@') || !allows(role, &domains, name)) {
-        return Err(format!("subject alternate name {name} not allowed by this role"));
+        let advice = missing_setting(role, &domains, name);
+        return Err(format!("subject alternate name {name} not allowed by this role{advice}"));
     }
     if let Some(name) = emails.iter().find(|name| !allows(role, &domains, name)) {
         return Err(format!("email address {name} not allowed by this role"));
@@ -200,6 +202,19 @@ fn allows(role: &Role, domains: &[Cow<'_, str>], name: &str) -> bool {
     role.allow_any_name
         || (role.allow_localhost && ["localhost", "localdomain"].into_iter().any(|it| base == it || is_below(it)))
         || domains.iter().any(|domain| is_in(domain))
+}
+
+/// The end of the error for a name that only the lack of wildcards or of `localhost` stops; empty for any other name.
+fn missing_setting(role: &Role, domains: &[Cow<'_, str>], name: &str) -> &'static str {
+    if allows(role, domains, name) {
+        ""
+    } else if allows(&Role { allow_wildcard_certificates: true, ..role.clone() }, domains, name) {
+        "; to allow it, patch the role with allow_wildcard_certificates=true"
+    } else if allows(&Role { allow_localhost: true, ..role.clone() }, domains, name) {
+        "; to allow it, patch the role with allow_localhost=true"
+    } else {
+        ""
+    }
 }
 
 /// A role's patterns for one caller. A template without a value allows nothing.
