@@ -13,7 +13,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPConnection, HTTPSConnection
+from http.client import HTTPConnection, HTTPMessage, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ FILLING_CLIENTS = 8
 # A node has finished its work in the background when it uses less than this share of a core for this long.
 QUIET_SHARE = 0.05
 QUIET_SECONDS = 0.01
+BYSTANDERS_FOLDER = "secret/data/bystanders"
 SETTINGS = """\
 egress.private_networks = ["127.0.0.1/32"]
 enforcement.authzen_rate_per_s = 0
@@ -44,16 +45,25 @@ class Request:
     body: bytes | None
     headers: dict[str, str]
     expect: Expectation
+    statuses: range = range(200, 300)
 
     def __call__(self) -> bytes:
+        return self.exchange()[1]
+
+    def exchange(self) -> tuple[HTTPMessage, bytes]:
+        """Returns the headers and the body of the response."""
         path = self.path if self.path.startswith("/") else f"/v1/{self.path}"
         self.connection.request(self.method, path, self.body, self.headers)
         response = self.connection.getresponse()
         body = response.read()
 
-        if not 200 <= response.status < 300 or not meets(body, self.expect):
+        if response.status not in self.statuses or not meets(body, self.expect):
             raise Failure(f"{self.method} {path}: {response.status} {body[:600]!r}")
-        return body
+        return response.headers, body
+
+    def refused(self, status: int) -> Request:
+        """Returns the same request, which must be refused."""
+        return dataclasses.replace(self, statuses=range(status, status + 1))
 
     def json(self) -> Any:
         return json.loads(self() or "{}")
@@ -98,7 +108,11 @@ class Node:
 
         self.mount("kv", "secret", options={"version": "2"})
         # Vault prepares such a mount in the background.
-        wait_until(self.post("secret/data/ready", {"data": {"a": "b"}}))
+        wait_until(self.post(f"{BYSTANDERS_FOLDER}/read", {"data": {"a": "b"}}))
+        rights = f'path "{BYSTANDERS_FOLDER}/*" {{ capabilities = ["create", "read", "update"] }}'
+        self.post("sys/policies/acl/bystanders", {"policy": rights})()
+        made = self.post("auth/token/create-orphan", {"policies": ["bystanders"]}).json()
+        self.bystanders_token: str = made["auth"]["client_token"]
 
     def connect(self, certificate: tuple[Path, Path] | None = None) -> HTTPSConnection:
         tls = ssl.create_default_context(cafile=self.authority)
