@@ -2,10 +2,9 @@
 
 use std::fs::{self, Metadata};
 use std::io::{self, Write as _};
-#[cfg(unix)]
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use keyward_platform::files::create_readable_dir;
 pub(super) use keyward_platform::replacement::Access;
 use keyward_platform::replacement::{Readers, Replacement, folder};
 use keyward_sdk::Error;
@@ -40,10 +39,7 @@ impl Destination {
         }
 
         if self.create_dirs {
-            let mut builder = fs::DirBuilder::new();
-            #[cfg(unix)]
-            builder.mode(0o755);
-            builder.recursive(true).create(folder(&self.path))?;
+            create_readable_dir(folder(&self.path))?;
         }
 
         let readers = Readers::Configured(self.access);

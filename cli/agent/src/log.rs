@@ -2,12 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-#[cfg(unix)]
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use keyward_model::{Clock as _, SystemClock};
+use keyward_platform::files::open_log;
 use keyward_sdk::Error;
 use keyward_sdk::time::now;
 
@@ -16,7 +15,6 @@ use crate::config::Block;
 const ROTATE_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// The name of the file if the setting names a directory.
 const FILE_NAME: &str = "agent.log";
-const MODE: u32 = 0o640;
 /// The digits of a time in nanoseconds, which is in the name of each older file.
 const STAMP_DIGITS: usize = 19;
 
@@ -67,7 +65,7 @@ impl LogSettings {
         let Some(path) = &self.file else { return Ok(None) };
         let path = if path.is_dir() { path.join(FILE_NAME) } else { path.clone() };
         Ok(Some(LogFile {
-            file: open(&path).map_err(|error| Error::file(&path, "cannot write the log to", &error))?,
+            file: open_log(&path).map_err(|error| Error::file(&path, "cannot write the log to", &error))?,
             path,
             opened_at: now(),
             bytes_max: self.rotate_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
@@ -78,13 +76,6 @@ impl LogSettings {
             },
         }))
     }
-}
-
-fn open(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    options.mode(MODE);
-    options.create(true).append(true).open(path)
 }
 
 impl LogFile {
@@ -113,7 +104,7 @@ impl LogFile {
             stamps.iter().rev().skip(self.older_files_max).for_each(|stamp| drop(fs::remove_file(named(*stamp))));
         }
 
-        (self.file, self.opened_at) = (open(&self.path)?, now);
+        (self.file, self.opened_at) = (open_log(&self.path)?, now);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! The API proxy: forwards requests to the server, with the auto-auth token if so configured.
 //!
-//! `listener` accepts connections, `request` handles one request, `redact` removes the auto-auth token from responses,
+//! `listener` has the addresses, and `serving` accepts connections on them.
+//! `request` handles one request, `redact` removes the auto-auth token from responses,
 //! `cache` stores responses for use during an outage, `recheck` evicts those that are no longer authorised, and
 //! `revalidate` reads them again when rights have changed.
 
@@ -16,18 +17,18 @@ mod recheck;
 
 mod revalidate;
 
-use std::path::PathBuf;
+#[cfg(unix)]
+pub(super) mod serving;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_sdk::{Client, Error};
-use tokio::runtime::Handle;
 
 pub(super) use self::cache::Cache;
 use self::listener::Listener;
 pub(super) use self::listener::Stream;
 use super::config::Block;
-use super::daemon::spawn;
 use super::state::State;
 use super::template::Persist;
 
@@ -90,30 +91,4 @@ impl Settings {
         let persist = Persist::read(&mut cache)?;
         Ok(Self { token_use, persist, max_stale: max_stale.filter(|_| has_cache && !listeners.is_empty()), listeners })
     }
-}
-
-/// Starts the listeners. Unix socket paths are added to `created`.
-pub(super) fn start(
-    runtime: &Handle,
-    state: &Arc<State>,
-    client: &Client,
-    settings: Settings,
-    created: &mut Vec<PathBuf>,
-) -> Result<(), Error> {
-    if settings.listeners.is_empty() {
-        return Ok(());
-    }
-
-    // The agent's client certificate can log in, so it is presented only if the auto-auth token is shared too.
-    let client = if settings.token_use == AutoAuthTokenUse::Never { client.anonymous()? } else { client.plain() };
-    if state.cache.is_some() {
-        for task in [recheck::run, revalidate::run] {
-            let client = client.plain();
-            spawn(state, move |state| task(state, &client));
-        }
-    }
-
-    let proxy = Arc::new(Proxy { state: Arc::clone(state), client, token_use: settings.token_use });
-    let _entered = runtime.enter();
-    settings.listeners.into_iter().try_for_each(|listener| listener.start(&proxy, created))
 }

@@ -3,19 +3,16 @@
 //! `mapping` selects the secrets, `source` reads them and holds their leases, `values` names them, `holder` keeps files
 //! in memory, `changes` watches for new versions, and `supervisor` manages the program.
 //! `project` parses a project's files, whose variables `keyward_dotenv::project` composes.
-//! `proxy` lets the program use secrets that it does not get. `sockets` and `notify` connect it with systemd.
+//! `proxy` lets the program use secrets that it does not get. `sockets` passes on those of systemd.
 //! `login` gets and replaces the token of a machine, and `offline` keeps a copy of the secrets for an outage.
 //! `fetch` sends the reads, and `companion` reports the versions of a program that needs no supervisor.
 
 mod changes;
-#[cfg(unix)]
 mod companion;
 mod fetch;
 mod holder;
 mod login;
 mod mapping;
-#[cfg(target_os = "linux")]
-mod notify;
 mod offline;
 mod project;
 mod proxy;
@@ -37,7 +34,6 @@ use keyward_platform::program;
 use keyward_sdk::{Client, Error, NativeRead, Reference};
 use parking_lot::Mutex;
 
-#[cfg(unix)]
 pub use self::companion::Companion;
 pub use self::holder::hold_files;
 pub use self::login::{IssuedToken, Login};
@@ -164,11 +160,11 @@ pub fn run(
         let is_plain = !needs_token && !has_files;
 
         // A plain program replaces this process. Where no companion can report, this process stays with its token.
-        #[cfg(unix)]
-        if is_plain && needs_companion && program::would_inherit_orphans(&options.program) {
+        let is_replaced = is_plain && keyward_platform::companion::IS_POSSIBLE;
+        if is_replaced && needs_companion && program::would_inherit_orphans(&options.program) {
             keyward_platform::hide_process()
                 .map_err(|error| Error::Local(format!("cannot hide the token: {error}")))?;
-        } else if is_plain {
+        } else if is_replaced {
             if needs_companion && let Err(error) = Companion::start(&client, login, versions, renewal, extension) {
                 reporter.report(&format!("{}: cannot start a process: {error}", changes::NOT_REPORTED));
             }

@@ -1,4 +1,4 @@
-//! The programs that a person works with: a browser and an editor.
+//! The programs that a person works with: a shell, a browser and an editor.
 
 use std::ffi::OsString;
 use std::io;
@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::process;
+
+/// True if most people on this system use PowerShell, and false for a POSIX shell.
+pub const USES_POWERSHELL: bool = cfg!(windows);
 
 /// Opens an address with the program in `BROWSER`, or else with the system's browser. No shell sees the address.
 ///

@@ -3,6 +3,8 @@
 //! `unix` and `windows` have the same modules, and the command line builds with either.
 //! `linux` has the calls that only Linux has, and `portable` their replacements on other Unix systems. Tests on Linux
 //! compile and run both.
+//!
+//! The published libraries cannot depend on this crate, so they have their few differences themselves.
 
 #[cfg(unix)]
 pub mod beneath;
@@ -17,6 +19,7 @@ pub mod replacement;
 #[cfg(target_os = "linux")]
 mod socket_owner;
 pub mod support;
+pub mod systemd;
 #[cfg(unix)]
 mod unix;
 pub mod variables;
@@ -27,13 +30,13 @@ mod windows;
 pub use self::linux::*;
 #[cfg(all(unix, not(target_os = "linux")))]
 pub use self::portable::*;
-pub use self::system::{files, held_files, owner, private, process, program, streams, terminal};
+pub use self::system::{companion, files, held_files, memory, owner, private, process, program, streams, terminal};
 #[cfg(unix)]
 use self::unix as system;
 #[cfg(windows)]
 use self::windows as system;
 #[cfg(windows)]
-pub use self::windows::{SecretFile, forbid_new_privileges, hide_process, locked_pages, own_binary, socket_owner};
+pub use self::windows::{SecretFile, forbid_new_privileges, hide_process, own_binary, socket_owner};
 
 /// The uptime and memory of the machine.
 #[derive(Clone, Copy, Debug)]

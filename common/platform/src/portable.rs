@@ -1,4 +1,4 @@
-//! The replacements on other systems. `docs/operate/install.md` lists the protections that they lack.
+//! The replacements on other systems. `docs/operate/systems.md` lists the protections that they lack.
 
 use std::ffi::OsStr;
 use std::io::{self, Write as _};

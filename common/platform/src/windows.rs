@@ -1,12 +1,14 @@
-//! The modules for Windows, with the same items as those of `unix`. `docs/operate/install.md` lists what differs.
+//! The modules for Windows, with the same items as those of `unix`. `docs/operate/systems.md` lists what differs.
 //!
-//! `security`, `console`, `job` and `calls` wrap the system's functions, and have all unsafe code.
+//! `security`, `console`, `job`, `memory` and `calls` wrap the system's functions, and have all unsafe code.
 
 mod calls;
+pub mod companion;
 mod console;
 pub mod files;
 pub mod held_files;
 mod job;
+pub mod memory;
 pub mod owner;
 pub mod private;
 pub mod process;
@@ -21,8 +23,6 @@ use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-
-pub use self::calls::locked_pages;
 
 /// Does nothing: Windows lets a user's processes read each other's memory.
 pub fn hide_process() -> io::Result<()> {

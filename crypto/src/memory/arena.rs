@@ -8,11 +8,8 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::{self, NonNull};
 
 use keyward_model::Entropy;
+use keyward_platform::memory::{hidden_pages, locked_pages};
 use parking_lot::Mutex;
-#[cfg(target_os = "linux")]
-use rustix::mm::Advice;
-#[cfg(unix)]
-use rustix::mm::{MapFlags, ProtFlags};
 
 /// A 256-bit key in locked memory.
 pub type LockedKey = Locked<[u8; 32]>;
@@ -208,68 +205,12 @@ impl Region {
     }
 }
 
-/// Maps `memfd_secret` pages, which are removed from the kernel's own mapping, implicitly locked and not inherited by
-/// children.
-#[cfg(target_os = "linux")]
 fn map_hidden() -> Option<(NonNull<u8>, Protection)> {
-    use std::os::fd::{FromRawFd, OwnedFd};
-
-    // SAFETY: the system call takes flags and returns a descriptor or an error; it does not touch our memory.
-    let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
-    let fd = i32::try_from(fd).ok().filter(|fd| *fd >= 0)?;
-
-    // SAFETY: the descriptor was just created and has no other owner.
-    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-    rustix::fs::ftruncate(&fd, REGION as u64).ok()?;
-
-    // SAFETY: a new mapping at a kernel-chosen address overlaps nothing.
-    let start = unsafe {
-        rustix::mm::mmap(ptr::null_mut(), REGION, ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED, &fd, 0).ok()?
-    };
-
-    // Some kernels count these pages against the lock limit only at their first use, and then raise SIGBUS. A system
-    // call that writes to them gets an error instead.
-    // SAFETY: the call writes at most `REGION` bytes to the mapping just created, which nothing refers to yet.
-    unsafe {
-        if usize::try_from(libc::getrandom(start, REGION, 0)) != Ok(REGION) {
-            let _best_effort = rustix::mm::munmap(start, REGION);
-            return None;
-        }
-    }
-
-    // SAFETY: the advice applies to the mapping just created. If it fails, forked children keep access, as they do by
-    // default.
-    let _best_effort = unsafe { rustix::mm::madvise(start, REGION, Advice::LinuxDontFork) };
-    NonNull::new(start.cast()).map(|start| (start, Protection::Hidden))
+    hidden_pages(REGION).map(|start| (start, Protection::Hidden))
 }
 
-#[cfg(not(target_os = "linux"))]
-fn map_hidden() -> Option<(NonNull<u8>, Protection)> {
-    None
-}
-
-/// Private pages, locked if the limit allows it.
-#[cfg(unix)]
 fn map_locked() -> Option<(NonNull<u8>, Protection)> {
-    let access = ProtFlags::READ | ProtFlags::WRITE;
-    let kind = MapFlags::PRIVATE;
-
-    // SAFETY: a new mapping at a kernel-chosen address overlaps nothing; the lock and advice apply to that mapping.
-    unsafe {
-        let start = rustix::mm::mmap_anonymous(ptr::null_mut(), REGION, access, kind).ok()?;
-        let locked = rustix::mm::mlock(start, REGION).is_ok();
-        #[cfg(target_os = "linux")]
-        let locked = locked
-            & rustix::mm::madvise(start, REGION, Advice::LinuxDontDump).is_ok()
-            & rustix::mm::madvise(start, REGION, Advice::LinuxWipeOnFork).is_ok();
-        let protection = if locked { Protection::Locked } else { Protection::Plain };
-        NonNull::new(start.cast()).map(|start| (start, protection))
-    }
-}
-
-#[cfg(windows)]
-fn map_locked() -> Option<(NonNull<u8>, Protection)> {
-    let (start, is_locked) = keyward_platform::locked_pages(REGION)?;
+    let (start, is_locked) = locked_pages(REGION)?;
     Some((start, if is_locked { Protection::Locked } else { Protection::Plain }))
 }
 

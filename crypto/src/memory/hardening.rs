@@ -2,9 +2,6 @@
 
 use std::io;
 
-#[cfg(unix)]
-use rustix::process::{Resource, Rlimit, setrlimit};
-
 /// Disables core dumps (`RLIMIT_CORE` 0), tracing by the same user (`PR_SET_DUMPABLE` 0, which also prevents core
 /// dumps) and gaining privileges through `exec`.
 ///
@@ -14,8 +11,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 /// The first failing system call; later steps are skipped. Keys are then less protected, and the caller decides whether
 /// to continue.
 pub fn harden_process() -> io::Result<()> {
-    #[cfg(unix)]
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    keyward_platform::memory::forbid_core_dumps()?;
     keyward_platform::hide_process()?;
     keyward_platform::forbid_new_privileges()
 }

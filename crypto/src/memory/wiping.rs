@@ -7,6 +7,7 @@ use std::ffi::c_long;
 use std::ptr::NonNull;
 use std::sync::Once;
 
+use keyward_platform::memory::{configure_allocator, release_pages};
 use mimalloc::MiMalloc;
 
 use super::arena::wipe;
@@ -23,13 +24,7 @@ const RESERVE_KIB: c_long = 64 << 10;
 const COLLECT_INTERVAL: c_long = 1000;
 
 /// The smallest buffer whose pages return to the system as soon as it is freed.
-#[cfg(target_os = "linux")]
 const RELEASED_BYTES_MIN: usize = 4 << 20;
-
-/// The smallest block that glibc maps by itself. Left alone, it raises this up to 32 MiB, and then keeps the freed
-/// buffers of SQLite in every thread that has handled a large secret.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-const MAPPED_BYTES_MIN: std::ffi::c_int = 1 << 20;
 
 /// Zeroes memory before it is freed or reallocated. Small blocks come from mimalloc, and others from the system.
 ///
@@ -47,21 +42,14 @@ pub fn release_unused() {
     mimalloc::collect(true);
 }
 
-/// Frees a block of the system's allocator. The pages of a large block are returned first: glibc keeps up to 64 MiB for
-/// each thread, and version 2.36 does not reuse an aligned block, such as that of a password hash.
+/// Frees a block of the system's allocator. The pages of a large block are returned first.
 ///
 /// # Safety
 /// As [`GlobalAlloc::dealloc`] of [`System`].
 unsafe fn free_large(block: *mut u8, layout: Layout) {
-    #[cfg(target_os = "linux")]
     if layout.size() >= RELEASED_BYTES_MIN {
-        use rustix::mm::{Advice, madvise};
-        /// A multiple of every size of pages on Linux.
-        const UNIT: usize = 256 << 10;
-        let skipped = block.addr().next_multiple_of(UNIT) - block.addr();
-        let length = (layout.size() - skipped) / UNIT * UNIT;
-        // SAFETY: these whole pages are within the block, which is still allocated, and whose content is not needed.
-        let _best_effort = unsafe { madvise(block.add(skipped).cast(), length, Advice::LinuxDontNeed) };
+        // SAFETY: the block is still allocated, and its content is not needed.
+        unsafe { release_pages(block, layout.size()) };
     }
     // SAFETY: guaranteed by the caller.
     unsafe { System.dealloc(block, layout) }
@@ -74,13 +62,7 @@ fn small_blocks() -> MiMalloc {
     SETUP.call_once(|| {
         mimalloc::option_set(mimalloc::sys::mi_option_arena_reserve, RESERVE_KIB);
         mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, COLLECT_INTERVAL);
-
-        #[cfg(all(target_os = "linux", target_env = "gnu"))]
-        // SAFETY: these only set two numbers of glibc's allocator, under its own lock.
-        unsafe {
-            libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_BYTES_MIN);
-            libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * MAPPED_BYTES_MIN);
-        }
+        configure_allocator();
     });
     MiMalloc
 }

@@ -4,10 +4,7 @@
 //! It has the same arguments, and so the same connection settings. An intermediate process starts it and exits,
 //! because a program that waits for all its children would otherwise never end.
 
-use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::{OwnedFd, RawFd};
-use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -15,10 +12,9 @@ use std::time::Duration;
 
 use keyward_api::Hidden;
 use keyward_model::{OsEntropy, Secret};
+use keyward_platform::companion::{Watched, close_inherited, leave_terminal, same_command};
 use keyward_sdk::time::Backoff;
 use keyward_sdk::{Client, DpopSigner};
-use rustix::io::{Errno, dup, dup2};
-use rustix::process::{Pid, getpgid, getpid, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{self, Reports};
@@ -31,7 +27,6 @@ use crate::state::State;
 
 /// The variable that marks both processes.
 const ROLE: &str = "KEYWARD_RUN_COMPANION";
-const STDERR: RawFd = 2;
 /// The pauses between checks for the program. They begin short, since a reader of its standard error waits for both.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
 
@@ -42,13 +37,13 @@ pub struct Companion {
     pub addresses: String,
     /// The token that has read the secrets.
     pub token: Option<Hidden>,
-    /// Whether the token comes from a login, which the companion then repeats.
+    /// True if the token comes from a login, which the companion then repeats.
     pub has_login: bool,
     /// The result of that login; `None` after an offline start.
     pub issued: Option<IssuedToken>,
     /// The DPoP key in hex. It may exist only in memory.
     key: Option<Hidden>,
-    program: i32,
+    program: u32,
     versions: Versions,
     renewal: Option<Renewal>,
     extension: Option<Box<Extension>>,
@@ -68,7 +63,7 @@ impl Companion {
         let key = client.dpop_signer().map(|signer| Hidden::new(hex::encode(signer.key().to_bytes().expose())));
         let has_login = login.is_some();
         let issued = login.and_then(|login| login.issued);
-        let program = getpid().as_raw_nonzero().get();
+        let program = std::process::id();
         let companion = Self { addresses, token, has_login, issued, key, program, versions, renewal, extension };
         let mut child = command("starter").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let sent = child.stdin.take().map(|input| serde_json::to_writer(input, &companion));
@@ -77,7 +72,7 @@ impl Companion {
         child.stdout.take().map_or(Ok(()), |mut output| output.read_exact(&mut [0]))
     }
 
-    /// Whether this process is the companion, and must not run the program.
+    /// Returns whether this process is the companion, and must not run the program.
     pub fn is_this_process() -> bool {
         std::env::var_os(ROLE).is_some()
     }
@@ -95,7 +90,7 @@ impl Companion {
     pub fn receive() -> io::Result<Self> {
         keyward_platform::hide_process()?;
         // The terminal's signals are for the program, which may survive them.
-        setsid()?;
+        leave_terminal()?;
         let companion: Self = serde_json::from_reader(io::stdin().lock())?;
         // When a short program ends, systemd asks the rest of its unit to stop. The copy must be stored first.
         if companion.extension.is_some() {
@@ -121,7 +116,7 @@ impl Companion {
         let Self { program, versions, renewal, extension, .. } = self;
         // The program may leave its directory, so that it can be unmounted.
         std::env::set_current_dir("/").ok();
-        let mut stderr = own_stderr();
+        let mut program = Watched::new(program);
         let (sender, events) = sync_channel(EVENTS_MAX);
 
         let (state, inboxes) = State::new(None, describe::line);
@@ -143,13 +138,8 @@ impl Companion {
         }
 
         let mut checks = CHECKS;
-        while is_running(program, reporter) {
-            if let Ok(stderr) = &mut stderr
-                && has_closed_stderr(program)
-                && let Ok(null) = File::options().write(true).open("/dev/null")
-            {
-                dup2(null, stderr).ok();
-            }
+        while is_running(&program, reporter) {
+            program.follow_stderr();
             if let Ok(Event::Warning(text)) = events.recv_timeout(checks.fail(&OsEntropy)) {
                 reporter.report(&text);
             }
@@ -159,56 +149,16 @@ impl Companion {
     }
 }
 
-/// Closes the locks, pipes and sockets that are meant for the program. The starter has opened nothing itself.
-fn close_inherited() -> io::Result<()> {
-    let entries = fs::read_dir("/proc/self/fd").or_else(|_| fs::read_dir("/dev/fd"))?;
-    let open: Vec<RawFd> = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
-    for descriptor in open {
-        if descriptor > STDERR {
-            nix::unistd::close(descriptor).ok();
-        }
-    }
-    Ok(())
-}
-
-/// Takes ownership of standard error: a copy gets the lowest free number, while no other thread opens anything.
-fn own_stderr() -> io::Result<OwnedFd> {
-    let copy = dup(io::stderr())?;
-    nix::unistd::close(STDERR)?;
-    Ok(dup(copy)?)
-}
-
-/// Whether standard error is a pipe or a socket that the program has closed, so that its reader expects the end.
-fn has_closed_stderr(program: i32) -> bool {
-    let Some(own) = fs::read_link("/proc/self/fd/2").ok().filter(|own| own.is_relative()) else { return false };
-    let is_other = |entry: fs::DirEntry| fs::read_link(entry.path()).is_ok_and(|target| target != own);
-    fs::read_dir(format!("/proc/{program}/fd")).is_ok_and(|entries| entries.flatten().all(is_other))
-}
-
-/// A zombie has ended too: its parent may reap it only after this process has closed their standard error.
-fn is_running(program: i32, reporter: &mut dyn Reporter) -> bool {
-    // Except on Linux, a zombie has no process group.
-    let exists = || getpgid(Pid::from_raw(program)) != Err(Errno::SRCH);
-    if !cfg!(target_os = "linux") {
-        return exists();
-    }
-
-    match fs::read(format!("/proc/{program}/stat")) {
-        // The state follows the program's name, which is in brackets.
-        Ok(stat) => !stat.rsplit(|byte| *byte == b')').next().is_some_and(|rest| rest.starts_with(b" Z")),
-        Err(error) => {
-            if exists() {
-                reporter.report(&format!("{}: cannot see its process: {error}", changes::NOT_REPORTED));
-            }
-            false
-        }
-    }
+fn is_running(program: &Watched, reporter: &mut dyn Reporter) -> bool {
+    program.is_running().unwrap_or_else(|error| {
+        reporter.report(&format!("{}: cannot see its process: {error}", changes::NOT_REPORTED));
+        false
+    })
 }
 
 fn command(role: &str) -> Command {
-    let mut arguments = std::env::args_os();
-    let mut command = Command::new(keyward_platform::own_binary());
-    command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(ROLE, role);
+    let mut command = same_command();
+    command.env(ROLE, role);
     for name in TOKEN_VARIABLES {
         command.env_remove(name);
     }

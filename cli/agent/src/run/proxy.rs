@@ -1,5 +1,6 @@
 //! A proxy through which an unchanged program uses secrets. The program holds placeholders; the server replaces them.
 //!
+//! `start` opens its ports.
 //! `listener` admits the program's connections and ends TLS for the secrets' hosts with the `authority` of the run.
 //! `router` sends each request through the server or, by `direct`, to its host. `environment`, `git` and `trust` point
 //! the program's clients at the proxy.
@@ -17,15 +18,12 @@ mod placeholder;
 mod refusal;
 mod router;
 mod secrets;
+#[cfg_attr(windows, path = "proxy/absent.rs")]
+mod start;
 mod trust;
 mod websocket;
 
-use std::fs::{self, Permissions};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
-#[cfg(unix)]
-use std::os::unix::fs::PermissionsExt as _;
-#[cfg(unix)]
-use std::os::unix::net::UnixListener;
+use std::net::SocketAddrV4;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -34,19 +32,14 @@ use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper_util::client::proxy::matcher::Matcher;
 use keyward_api::Hidden;
-use keyward_model::{Clock as _, OsEntropy, SystemClock};
+use keyward_model::OsEntropy;
 use keyward_sdk::{Client, Error};
-#[cfg(unix)]
-use rustix::process::geteuid;
 use tempfile::TempDir;
 
-use self::authority::Authority;
 pub use self::base_url::BaseUrl;
 use self::base_url::Gateway;
 use self::direct::Direct;
-use self::environment::{Environment, Setup};
-#[cfg(unix)]
-use self::listener::Listener;
+use self::environment::Environment;
 pub use self::placeholder::Format;
 use self::refusal::Refusals;
 use self::router::Router;
@@ -55,9 +48,6 @@ use super::Reporter;
 use super::supervisor::Event;
 use crate::config::{USERS, find_id};
 use crate::state::State;
-
-/// The user name in the proxy's URL.
-const USER: &str = "keyward";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Body = UnsyncBoxBody<Bytes, Failure>;
@@ -129,7 +119,7 @@ impl Proxy {
             purpose: uses.purpose.clone(),
             refusals: Arc::new(Refusals::new(Arc::clone(state), events)),
         };
-        Self::listen(router, ports, uses.user, &authorities)
+        start::listen(router, ports, uses.user, &authorities)
             .map_err(|error| Error::Local(format!("cannot start the proxy: {error}")))
     }
 
@@ -141,51 +131,5 @@ impl Proxy {
                 None => command.env_remove(name),
             };
         }
-    }
-
-    #[cfg(windows)]
-    fn listen(_: Router, _: Vec<TcpListener>, _: Option<u32>, _: &str) -> Result<Self, Failure> {
-        Err(keyward_platform::support::Part::Proxy.absence().into())
-    }
-
-    #[cfg(unix)]
-    fn listen(router: Router, ports: Vec<TcpListener>, user: Option<u32>, authorities: &str) -> Result<Self, Failure> {
-        // Otherwise the program could read the token in our environment and memory.
-        keyward_platform::hide_process()?;
-        let hosts = router.secrets.destinations().map(|(_, destination)| destination.host.as_str());
-        let authority = Authority::new(hosts, SystemClock.now())?;
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, tcp.local_addr()?.port());
-        let credentials = format!("{USER}:{}", Format::prefixed("").generate(&OsEntropy));
-
-        let directory = tempfile::Builder::new().prefix("keyward-run-").tempdir()?;
-        let path = directory.path();
-        fs::set_permissions(path, Permissions::from_mode(if user.is_some() { 0o755 } else { 0o700 }))?;
-
-        let setup = Setup {
-            secrets: &router.secrets,
-            gateways: &router.gateways,
-            only: router.only,
-            address,
-            credentials: &credentials,
-            directory: path.to_str().ok_or("the name of the temporary directory is not UTF-8")?,
-            inherited: &|name| std::env::var_os(name),
-        };
-        for (name, content) in setup.files(authorities, &authority.pem()) {
-            fs::write(path.join(name), content)?;
-            fs::set_permissions(path.join(name), Permissions::from_mode(0o644))?;
-        }
-        let environment = setup.environment()?;
-
-        // Only a sandbox needs the socket, and a long TMPDIR leaves no room for its name.
-        let socket = path.join("proxy.sock");
-        let unix = UnixListener::bind(&socket).ok();
-        if unix.is_some() {
-            fs::set_permissions(&socket, Permissions::from_mode(0o666))?;
-        }
-
-        let users = [geteuid().as_raw(), 0].into_iter().chain(user).collect();
-        Listener::new(router, authority, &credentials, users).spawn(tcp, address, unix, ports)?;
-        Ok(Self { environment, _directory: directory })
     }
 }

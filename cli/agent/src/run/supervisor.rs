@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use keyward_platform::held_files::Paths;
 use keyward_platform::process::exit_code;
 use keyward_platform::program::{Notice, Program};
+use keyward_platform::systemd::Relay;
 use keyward_sdk::Error;
 
 use super::holder::Holder;
-#[cfg(target_os = "linux")]
-use super::notify::Relay;
 use super::proxy::Proxy;
 use super::source::Failure;
 use super::values::Values;
@@ -50,7 +49,6 @@ pub(super) fn run(
     values: Values,
     events: &Receiver<Event>,
 ) -> Result<Exit, Error> {
-    #[cfg(target_os = "linux")]
     let relay = Relay::start(options.watch).unwrap_or_else(|error| {
         reporter.report(&format!("the unit needs `NotifyAccess=all`, since no messages can be passed on: {error}"));
         None
@@ -63,7 +61,6 @@ pub(super) fn run(
         values,
         files: Holder::default(),
         paths: Paths::new(),
-        #[cfg(target_os = "linux")]
         relay,
         warnings: Vec::new(),
     };
@@ -97,7 +94,6 @@ struct Supervisor<'a> {
     values: Values,
     files: Holder,
     paths: Paths,
-    #[cfg(target_os = "linux")]
     relay: Option<Relay>,
     /// The failures of the last read, so that they are not repeated.
     warnings: Vec<String>,
@@ -108,7 +104,6 @@ impl Supervisor<'_> {
         let program = sockets::child(&self.options.program, self.values.passed.value("PATH"));
         let mut command = self.options.command(program, &self.values);
         command.envs(&self.paths);
-        #[cfg(target_os = "linux")]
         if let Some(relay) = &self.relay {
             relay.configure(&mut command);
         }

@@ -7,9 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-#[cfg(unix)]
-use keyward_agent::run::Companion;
-use keyward_agent::run::{ApprovedRead, Exit, Mapping, Options, Project, Reporter};
+use keyward_agent::run::{ApprovedRead, Companion, Exit, Mapping, Options, Project, Reporter};
 use keyward_platform::process::{Signal, exit_status, reload_signal};
 use keyward_platform::support::Part;
 use keyward_sdk::{Client, Reference};
@@ -17,7 +15,6 @@ use keyward_sdk::{Client, Reference};
 use self::uses::UseArguments;
 use super::Session;
 use crate::error::CliError;
-#[cfg(unix)]
 use crate::session::Purpose;
 use crate::shared::flags::duration;
 use crate::shared::grants::approved;
@@ -63,7 +60,6 @@ pub(crate) struct Arguments {
 /// # Errors
 /// A mapping or a secret cannot be read, and the program is not started; or the program's own exit code.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
-    #[cfg(unix)]
     if Companion::is_this_process() {
         return accompany(session);
     }
@@ -122,7 +118,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 }
 
 /// Reports the versions of a program that an earlier process of this command has started.
-#[cfg(unix)]
 fn accompany(session: &mut Session) -> Result<(), CliError> {
     let mut companion = Companion::receive().map_err(not_reported)?;
     session.global.address = Some(companion.addresses.clone());
@@ -142,7 +137,6 @@ fn accompany(session: &mut Session) -> Result<(), CliError> {
 }
 
 /// The failure of a process that is there to report versions.
-#[cfg(unix)]
 pub(crate) fn not_reported(error: impl std::fmt::Display) -> CliError {
     CliError::Local(format!("cannot report versions: {error}"))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 
 use clap::Args;
 use keyward_api::error::Code;
@@ -115,54 +115,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let mut ssh = Command::new(&program);
     ssh.arg("-i").arg(identity).args(options.iter().flat_map(|option| ["-o", option.as_str()])).args(&arguments.rest);
 
-    let status = supervise(&mut ssh).map_err(|error| CliError::file(program.as_ref(), "cannot run", &error))?;
+    // A signal that ended this process would leave the connection open and its key behind.
+    let status = process::outlive(&mut ssh).map_err(|error| CliError::file(program.as_ref(), "cannot run", &error))?;
     let code = u8::try_from(process::exit_code(status)).ok();
     if status.success() { Ok(()) } else { Err(CliError::Quiet(code.unwrap_or(u8::MAX))) }
-}
-
-/// Passes on the signals that would end this process, which would leave the connection open and its key behind.
-#[cfg(unix)]
-fn supervise(ssh: &mut Command) -> io::Result<ExitStatus> {
-    use std::time::Duration;
-
-    use rustix::process::{Pid, Signal, kill_process};
-    use tokio::signal::unix::{self, SignalKind};
-
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let _context = runtime.enter();
-    let mut ended = unix::signal(SignalKind::child())?;
-    let mut terminate = unix::signal(SignalKind::terminate())?;
-    let mut child = ssh.spawn()?;
-
-    // Only now, so that ssh ignores these two if this process did, as under `nohup`.
-    let mut hangup = unix::signal(SignalKind::hangup())?;
-    let mut interrupt = unix::signal(SignalKind::interrupt())?;
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status);
-        }
-
-        let received = runtime.block_on(async {
-            tokio::select! {
-                _ = ended.recv() => None,
-                // The caller may have blocked SIGCHLD.
-                () = tokio::time::sleep(Duration::from_secs(1)) => None,
-                _ = terminate.recv() => Some(Signal::TERM),
-                _ = hangup.recv() => Some(Signal::HUP),
-                _ = interrupt.recv() => Some(Signal::INT),
-            }
-        });
-        if let Some(signal) = received {
-            kill_process(Pid::from_child(&child), signal).ok();
-        }
-    }
-}
-
-/// The console sends Ctrl-C to ssh itself. This process outlives it, and then removes the key.
-#[cfg(windows)]
-fn supervise(ssh: &mut Command) -> io::Result<ExitStatus> {
-    process::ignore_interrupts()?;
-    ssh.status()
 }
 
 fn setting(session: &Session, flag: Option<&str>, variable: &str) -> Option<String> {

@@ -18,7 +18,6 @@ use crate::terminal::{program, vault_words};
 /// Runs the program with the arguments and the environment of this process.
 pub fn main<E: Edition>() -> ExitCode {
     // `keyward run` waits for this process before it starts the program, so no arguments are parsed.
-    #[cfg(unix)]
     if let Some(started) = keyward_agent::run::Companion::start_if_intermediate() {
         return started.map_or_else(|error| end(&command::run::not_reported(error)), |()| ExitCode::SUCCESS);
     }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use keyward_model::Secret;
 use keyward_model::text::{decode, pasted};
+use keyward_platform::private::OWN_FOLDER_NAME;
 use keyward_platform::replacement::{Readers, Replacement};
 use keyward_platform::variables;
 use keyward_sdk::Setting;
@@ -29,9 +30,6 @@ use crate::terminal::program::Program;
 
 /// The default server address.
 pub(crate) const DEFAULT_ADDRESS: &str = "https://127.0.0.1:8200";
-
-/// The usual place of [`Environment::own_folder`], as messages name it.
-const OWN_FOLDER_NAME: &str = if cfg!(windows) { "~/AppData/Local/keyward" } else { "~" };
 
 /// Variables that only describe a request. They count with `KEYWARD_` under every name of the binary.
 const STATEMENTS: [&str; 2] = ["PURPOSE", "TICKET"];

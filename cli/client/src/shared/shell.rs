@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use keyward_dotenv::powershell_assignment;
+use keyward_platform::desktop::USES_POWERSHELL;
 
 /// The usual commands that are part of the Command Prompt, and so are no programs.
 const COMMAND_PROMPT_WORDS: [&str; 6] = ["call", "dir", "echo", "set", "start", "type"];
@@ -21,7 +22,7 @@ pub(crate) enum Shell {
 
 impl Shell {
     /// The shell that most people use on this system.
-    pub(crate) const USUAL: Self = if cfg!(windows) { Self::Powershell } else { Self::Posix };
+    pub(crate) const USUAL: Self = if USES_POWERSHELL { Self::Powershell } else { Self::Posix };
 
     /// The way to run a `program` that did not start, if only a shell understands it.
     pub(crate) fn advice(self, program: &str) -> Option<&'static str> {

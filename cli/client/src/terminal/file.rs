@@ -62,7 +62,7 @@ pub fn own_output(path: &Path) -> Result<Option<File>, CliError> {
 /// Others can read the file, and it belongs to another user.
 pub(crate) fn make_private(stream: &File) -> Result<(), CliError> {
     private::restrict(stream).map_err(|error| {
-        let advice = if cfg!(windows) { "write it in a folder of your own" } else { "create it after `umask 077`" };
+        let advice = private::RESTRICT_ADVICE;
         CliError::Local(format!(
             "other users can read the file that gets the output, and its mode cannot be changed: {error}\n{advice}"
         ))

@@ -4,6 +4,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+/// True if only an administrator can create files in `/etc`.
+pub const IS_ETC_PROTECTED: bool = true;
+
 /// The user who owns a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner(u32);
@@ -25,4 +28,9 @@ pub fn is_shared_folder(folder: &Path) -> bool {
     /// The sticky bit, and the right of others to write.
     const SHARED: u32 = 0o1002;
     folder.metadata().is_ok_and(|found| found.mode() & SHARED == SHARED)
+}
+
+/// The number of this process's user. Windows has no such numbers.
+pub fn caller_id() -> u32 {
+    rustix::process::geteuid().as_raw()
 }

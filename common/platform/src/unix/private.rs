@@ -8,6 +8,11 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 use tempfile::{NamedTempFile, TempDir};
 
+/// The usual folder of a user's logins, as messages name it.
+pub const OWN_FOLDER_NAME: &str = "~";
+/// The advice for a file that [`restrict`] cannot close to others.
+pub const RESTRICT_ADVICE: &str = "create it after `umask 077`";
+
 /// Creates a folder and any missing parents with the mode 0700.
 pub fn create_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)

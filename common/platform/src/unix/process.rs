@@ -4,11 +4,13 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, ExitStatus};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 pub use rustix::process::Signal;
-use rustix::process::{Pid, kill_process_group};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use rustix::process::{Pid, kill_process, kill_process_group};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::iterator::Signals;
 
 /// The command for a program that is found in `PATH`.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
@@ -23,6 +25,29 @@ pub fn typed_command(program: &str, _own_path: Option<&str>) -> Command {
 /// Replaces this process with the program. Returns only if that fails.
 pub fn exec(command: &mut Command) -> io::Error {
     command.exec()
+}
+
+/// Runs a program to its end, and passes on the signals that would end this process first.
+pub fn outlive(command: &mut Command) -> io::Result<ExitStatus> {
+    let mut signals = Signals::new([SIGCHLD, SIGTERM])?;
+    let mut child = command.spawn()?;
+
+    // Only now, so that the program ignores these two if this process did, as under `nohup`.
+    signals.add_signal(SIGHUP)?;
+    signals.add_signal(SIGINT)?;
+    let (sender, received) = mpsc::sync_channel(1);
+    std::thread::spawn(move || signals.forever().try_for_each(|number| sender.send(number)));
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+
+        // The wait has a limit, because the caller may have blocked SIGCHLD.
+        let number = received.recv_timeout(Duration::from_secs(1)).ok().filter(|number| *number != SIGCHLD);
+        if let Some(signal) = number.and_then(crate::signal) {
+            kill_process(Pid::from_child(&child), signal).ok();
+        }
+    }
 }
 
 /// Starts a program in a process group of its own, for [`kill_group`].

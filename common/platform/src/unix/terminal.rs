@@ -10,6 +10,8 @@ use rustix::termios::{
 };
 use zeroize::Zeroizing;
 
+/// The file that writes to the terminal, whatever standard error is.
+pub const SCREEN: &str = "/dev/tty";
 /// A paste has ended when nothing has arrived for this many tenths of a second.
 const PASTE_PAUSE: u8 = 1;
 

@@ -7,12 +7,10 @@ use std::io;
 use std::os::windows::ffi::OsStrExt as _;
 use std::os::windows::io::{AsRawHandle as _, FromRawHandle as _, OwnedHandle};
 use std::path::Path;
-use std::ptr::{self, NonNull};
 use std::time::{Duration, Instant};
 
 use windows_sys::Win32::Foundation::{HANDLE, INVALID_HANDLE_VALUE};
 use windows_sys::Win32::Storage::FileSystem::{FILE_TYPE, GetFileType};
-use windows_sys::Win32::System::Memory::{MEM_COMMIT, MEM_RESERVE, PAGE_READWRITE, VirtualAlloc, VirtualLock};
 use windows_sys::core::BOOL;
 
 /// The longest path that works for every call without the prefix `\\?\`.
@@ -70,13 +68,4 @@ pub(super) fn poll(time: Duration, mut is_done: impl FnMut() -> bool) {
 pub(super) fn file_type(file: &File) -> FILE_TYPE {
     // SAFETY: the handle is open.
     unsafe { GetFileType(file.as_raw_handle()) }
-}
-
-/// Maps zeroed pages for the life of the process. Also returns whether they are locked into RAM.
-pub fn locked_pages(bytes: usize) -> Option<(NonNull<u8>, bool)> {
-    // SAFETY: new pages at an address of the system's choice overlap nothing, and the lock applies to them.
-    unsafe {
-        let start = NonNull::new(VirtualAlloc(ptr::null(), bytes, MEM_COMMIT | MEM_RESERVE, PAGE_READWRITE))?;
-        Some((start.cast(), VirtualLock(start.as_ptr(), bytes) != 0))
-    }
 }

@@ -1,8 +1,9 @@
-//! Reads and writes at an offset, and the identity of a file.
+//! Reads and writes at an offset, the identity of a file, and files that other users may read.
 
-use std::fs::{File, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::windows::fs::MetadataExt as _;
+use std::path::Path;
 
 /// The calls of Unix, which leave the file's position as it is. Here, two threads must not share the file.
 pub trait FileExt {
@@ -46,4 +47,19 @@ fn at_offset<T>(mut file: &File, at: u64, work: impl FnOnce(&File) -> io::Result
 /// A number that usually tells a file from one that has replaced it: the time of its creation.
 pub fn file_id(file: &Metadata) -> u64 {
     file.creation_time()
+}
+
+/// Creates a folder and any missing parents, with the access of the folder above them.
+pub fn create_readable_dir(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)
+}
+
+/// Opens a log for appending. A new one gets the access of its folder.
+pub fn open_log(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).open(path)
+}
+
+/// Returns false: the metadata does not show who has access.
+pub fn is_public(_: &Metadata) -> bool {
+    false
 }

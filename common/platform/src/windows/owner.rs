@@ -9,6 +9,9 @@ use windows_sys::Win32::Storage::FileSystem::{FILE_FLAG_BACKUP_SEMANTICS, FILE_F
 
 use super::security::{Security, Sid};
 
+/// True if only an administrator can create files in `/etc`.
+pub const IS_ETC_PROTECTED: bool = false;
+
 /// The user or group that owns a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner(Sid);

@@ -10,6 +10,10 @@ use windows_sys::Win32::Storage::FileSystem::{CREATE_NEW, FILE_TYPE_DISK, OPEN_A
 use super::calls::file_type;
 use super::security::{self, Security};
 
+/// The usual folder of a user's logins, as messages name it.
+pub const OWN_FOLDER_NAME: &str = "~/AppData/Local/keyward";
+/// The advice for a file that [`restrict`] cannot close to others.
+pub const RESTRICT_ADVICE: &str = "write it in a folder of your own";
 /// The file that stands for its folder, since Windows locks no folders.
 pub(super) const LOCK_FILE: &str = ".lock";
 

@@ -37,10 +37,16 @@ fn search(program: &OsStr, folders: &OsStr, last: Option<PathBuf>) -> Command {
 
 /// Runs the program, and exits with its code. Returns only if it cannot be started.
 pub fn exec(command: &mut Command) -> io::Error {
-    match ignore_interrupts().and_then(|()| command.status()) {
+    match outlive(command) {
         Ok(status) => process::exit(exit_code(status)),
         Err(error) => error,
     }
+}
+
+/// Runs a program to its end. The console gives it Ctrl-C, which this process survives.
+pub fn outlive(command: &mut Command) -> io::Result<ExitStatus> {
+    ignore_interrupts()?;
+    command.status()
 }
 
 /// Starts a program for [`kill_group`].

@@ -59,6 +59,11 @@ fn notify(notice: Notice) {
     }
 }
 
+/// Returns false: orphans get no new parent.
+pub fn would_inherit_orphans(_program: &str) -> bool {
+    false
+}
+
 /// A running program. Its remaining subprocesses end when this is dropped.
 pub struct Program {
     child: Child,

@@ -11,6 +11,8 @@ use windows_sys::Win32::System::Threading::INFINITE;
 
 use super::console;
 
+/// The file that writes to the terminal, whatever standard error is.
+pub const SCREEN: &str = "CONOUT$";
 /// A paste has ended when nothing has arrived for this long.
 const PASTE_PAUSE_MS: u32 = 100;
 

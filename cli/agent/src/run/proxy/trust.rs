@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-#[cfg(unix)]
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_platform::files::is_public;
 use keyward_sdk::{describe_io, files};
 use keyward_trust::Authorities;
 
@@ -71,8 +70,7 @@ pub(super) fn authorities(inherited: Inherited<'_>, reporter: &mut dyn Reporter)
 pub(super) fn wget_settings(inherited: Inherited<'_>) -> Option<String> {
     let path = inherited(WGET_VARIABLE).unwrap_or_else(|| "/etc/wgetrc".into());
     match fs::metadata(&path) {
-        #[cfg(unix)]
-        Ok(metadata) if metadata.mode() & 0o004 == 0 => None,
+        Ok(metadata) if !is_public(&metadata) => None,
         Ok(_) => files::read_text(Path::new(&path)).ok(),
         Err(_) => Some(String::new()),
     }

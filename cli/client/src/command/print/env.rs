@@ -9,6 +9,7 @@ use keyward_agent::run::{Variable, resolve};
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_dotenv::{assignment, portable_assignment, powershell_assignment};
 use keyward_model::credentials::{is_secret_text, may_be_random};
+use keyward_platform::desktop::USES_POWERSHELL;
 use keyward_platform::streams::is_device;
 use keyward_sdk::Client;
 use serde_json::Value;
@@ -61,7 +62,7 @@ pub(super) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     // KEYWARD_FORMAT does not count, because a shell that evaluates JSON would run the commands in its values.
     let is_document =
         matches!(session.global.format, Some(FormatName::Json | FormatName::Yaml)) || session.output.field().is_some();
-    let is_powershell_usual = cfg!(windows) && !is_document && session.global.format != Some(FormatName::Env);
+    let is_powershell_usual = USES_POWERSHELL && !is_document && session.global.format != Some(FormatName::Env);
     let reader = arguments.reader.unwrap_or(if is_powershell_usual { Reader::Powershell } else { Reader::Shell });
     if is_document && reader != Reader::Shell {
         return Err(CliError::Usage("-for chooses the format: leave out -format and -field".into()));

@@ -79,8 +79,7 @@ impl LocalServer {
 /// The system service. Read from its configuration, not from a file that the server writes: the server's user must not
 /// be able to choose which key file root's commands read, or where they send it.
 fn service(read: ServerReader) -> Option<LocalServer> {
-    // On Windows, any user can create that path.
-    let exists = cfg!(unix) && fs::File::open(SERVICE_CONFIG).is_ok();
+    let exists = keyward_platform::owner::IS_ETC_PROTECTED && fs::File::open(SERVICE_CONFIG).is_ok();
     exists.then(|| LocalServer::of_file(Path::new(SERVICE_CONFIG), read))
 }
 

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 
-use keyward_platform::terminal::EchoGuard;
+use keyward_platform::terminal::{EchoGuard, SCREEN};
 use zeroize::Zeroizing;
 
 use super::Text;
@@ -11,8 +11,6 @@ use crate::error::CliError;
 
 /// The room for a line at first. A buffer that grows leaves copies behind, which nothing wipes.
 const LINE_BYTES: usize = 16 * 1024;
-/// The controlling terminal, whatever standard error is.
-const SCREEN: &str = if cfg!(windows) { "CONOUT$" } else { "/dev/tty" };
 /// The exit code of a program that Ctrl-C has ended.
 const INTERRUPTED: u8 = 130;
 

@@ -19,7 +19,8 @@ use rustix::net::{
 use rustix::process::geteuid;
 use tempfile::TempDir;
 
-const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+use super::SOCKET_VARIABLE;
+
 const SOCKET_NAME: &str = "notify";
 /// systemd's own limit for a message.
 const MESSAGE_BYTES_MAX: usize = 4096;
@@ -27,13 +28,13 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmCredentials(1), ScmRights(253));
 
 /// The folder of the socket that the program gets. Puma and others cannot use an abstract socket.
-pub(super) struct Relay(TempDir);
+pub struct Relay(TempDir);
 
 impl Relay {
     /// Returns `None` if no service manager listens. `restarts` says that the service outlasts the program.
-    pub(super) fn start(restarts: bool) -> io::Result<Option<Self>> {
+    pub fn start(restarts: bool) -> io::Result<Option<Self>> {
         let Some(name) = std::env::var_os(SOCKET_VARIABLE) else { return Ok(None) };
-        let manager = keyward_platform::socket_address(&name)?;
+        let manager = crate::socket_address(&name)?;
 
         let mut builder = tempfile::Builder::new();
         builder.prefix("keyward-notify-");
@@ -50,7 +51,8 @@ impl Relay {
         Ok(Some(Self(folder)))
     }
 
-    pub(super) fn configure(&self, program: &mut Command) {
+    /// Gives the program the socket.
+    pub fn configure(&self, program: &mut Command) {
         program.env(SOCKET_VARIABLE, self.0.path().join(SOCKET_NAME));
 
         // The program would leave the watchdog to the process that this names.
@@ -107,7 +109,7 @@ fn pass_on(socket: &UnixDatagram, manager: &SocketAddr, restarts: bool) -> io::R
     Ok(())
 }
 
-/// Whether the sender has our user, and so could end the service anyway, or is in our control group.
+/// Returns whether the sender has our user, and so could end the service anyway, or is in our control group.
 fn is_of_service(sender: &UCred) -> bool {
     if sender.uid == geteuid() {
         return true;
