@@ -30,7 +30,8 @@ if [ "$(uname -s)" = Darwin ]; then
 else
     # A plain Windows lacks the C runtime of Visual Studio.
     RUSTFLAGS="${RUSTFLAGS:-} -Ctarget-feature=+crt-static" build keyward-client "windows-$(uname -m).exe" --no-default-features
-    checksums=(sha256sum --text) # otherwise each name gets a star
+    checksums=(sha256sum)
 fi
 cd "$target/released"
-"${checksums[@]}" "${names[@]}" | tee SHA256SUMS
+# On Windows, each name gets a star, which deploy/publish would take for a part of it.
+"${checksums[@]}" "${names[@]}" | sed 's/ [*]/  /' | tee SHA256SUMS

@@ -8,12 +8,14 @@ import json
 import os
 import re
 import select
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 import unittest
 from pathlib import Path
+from urllib.parse import urlsplit
 
 IS_WINE = os.name != "nt"
 WINE = ["wine"] if IS_WINE else []
@@ -40,6 +42,11 @@ def without_settings(variables):
     return {name: value for name, value in variables.items() if not name.startswith(prefixes)}
 
 
+def listens(address):
+    with socket.socket() as connection:
+        return connection.connect_ex(("127.0.0.1", urlsplit(address).port)) == 0
+
+
 def end(process):
     process.kill()
     process.wait()
@@ -58,6 +65,8 @@ class Client(unittest.TestCase):
 
         self.server = self.serve(*DEVELOPMENT)
         self.address = next(line.split()[1] for line in self.server.stdout if line.startswith("Address:"))
+        # WSL forwards the port to Windows only after a while.
+        self.wait_for(lambda: listens(self.address))
 
         self.env = without_settings(os.environ)
         self.env |= {"USERPROFILE": windows_path(self.profile), "LOCALAPPDATA": windows_path(self.own.parent)}
@@ -337,6 +346,7 @@ class Client(unittest.TestCase):
         self.assertFalse(any(b"look-for" in path.read_bytes() for path in copies.rglob("*") if path.is_file()))
 
         end(self.server)
+        self.wait_for(lambda: not listens(self.address))
         self.assertEqual(self.keyward("run -- probe variables B"), "a-value-to-look-for\n")
 
     def test_refusals_give_their_reason(self):
