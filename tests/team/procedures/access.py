@@ -77,6 +77,9 @@ def provider_outage(team: Production) -> None:
             runbook.run(team.operator, runbook.command("access allow"))
             laptop.script(f"keyward kv get {SECRET}", **own).succeeded()
         sign_on()
+
+        # The provider ends with this procedure, and `doctor` fails while a method's provider is down.
+        team.admin("keyward auth disable -force oidc")
     laptop.destroy()
 
 

@@ -64,4 +64,5 @@ def sink_lost_its_records(team: Production) -> None:
     duties.repeat(team.operator, *duties.blocks[0])
 
 
-PROCEDURES = [full_disk, deleted_audit_files, damaged_audit_log, sink_lost_its_records]
+# The sink comes first: `doctor` fails if it has to skip records that are missing or damaged.
+PROCEDURES = [sink_lost_its_records, full_disk, deleted_audit_files, damaged_audit_log]

@@ -43,6 +43,7 @@ def one_secret(team: Production) -> None:
     runbook = Runbook(team, "backup.md", "Restore one secret or folder", {"2026-01-31T07:59:59Z": moment(team)})
     team.admin("keyward kv put secret/prod/app A=last")
     team.admin("keyward kv metadata delete -force secret/prod/app")
+    team.await_backup(team.await_health())
 
     for line, value in zip(runbook.blocks[0], ["last", "second", "first"], strict=True):
         runbook.run(node, line)
