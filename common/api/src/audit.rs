@@ -1,6 +1,7 @@
 //! Audit devices, checkpoints and references.
 
 pub mod chain;
+pub mod record;
 pub mod search;
 pub mod summary;
 pub mod text;

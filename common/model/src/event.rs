@@ -224,6 +224,11 @@ impl EventOutcome {
             Self::Intent => "intent",
         }
     }
+
+    /// The outcome of this name; `None` for one that another release records.
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Success, Self::Deny, Self::Error, Self::Intent].into_iter().find(|outcome| outcome.name() == name)
+    }
 }
 
 /// Crockford's base 32 alphabet.

@@ -3,8 +3,9 @@
 use std::ops::Not;
 
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
 use serde_with::skip_serializing_none;
+
+use super::record::Record;
 
 /// The most records of a page.
 pub const PAGE_RECORDS_MAX: usize = 500;
@@ -112,7 +113,7 @@ pub struct Hit {
     pub member: Option<String>,
     /// The record, as it is stored.
     #[cfg_attr(test, schema(value_type = Object))]
-    pub record: Value,
+    pub record: Record,
 }
 
 /// The start of a member's audit files.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
+use super::record::Record;
 
 /// The references of a variable and of its secret.
 #[derive(Debug, Serialize, Deserialize)]
@@ -26,12 +27,12 @@ pub struct Selection {
 }
 
 impl ResolvedVariable {
-    fn is_in_secret_of(&self, record: &Value) -> bool {
-        self.secret_refs.iter().any(|own| record["resource_ref"] == *own)
+    fn is_in_secret_of(&self, record: &Record) -> bool {
+        record.resource_ref.as_ref().is_some_and(|secret| self.secret_refs.contains(secret))
     }
 
-    fn is_among(&self, references: &[Value]) -> bool {
-        references.iter().any(|one| self.refs.iter().any(|own| one == own))
+    fn is_among(&self, references: &[String]) -> bool {
+        references.iter().any(|one| self.refs.contains(one))
     }
 }
 
@@ -45,39 +46,33 @@ impl Selection {
     }
 
     /// Returns whether the record concerns only other variables of a secret of which the search asks for some.
-    pub fn excludes(&self, record: &Value) -> bool {
-        let Some(references) = references(record) else { return false };
+    pub fn excludes(&self, record: &Record) -> bool {
+        let Some(references) = &record.variable_refs else { return false };
         let sought = self.in_secret_of(record);
-        let is_sought_whole = self.whole.iter().any(|own| record["resource_ref"] == *own);
+        let is_sought_whole = record.resource_ref.as_ref().is_some_and(|secret| self.whole.contains(secret));
         !sought.is_empty() && !is_sought_whole && !sought.iter().any(|variable| variable.is_among(references))
     }
 
     /// The text that follows the record's path: the variable that it names, or that it was a read of all variables.
-    pub fn suffix(&self, record: &Value) -> String {
+    pub fn suffix(&self, record: &Record) -> String {
         let sought = self.in_secret_of(record);
-        if let Some(references) = references(record) {
+        if let Some(references) = &record.variable_refs {
             let named = sought.iter().filter(|variable| variable.is_among(references));
             return Vec::from_iter(named.map(|variable| format!("#{}", variable.key))).join(", ");
         }
 
-        let has_read_values =
-            record["action"] == "read" && record["outcome"] == "success" && record["names_only"] != true;
+        let has_read_values = record.action == "read" && record.is_success() && !record.names_only;
         if has_read_values && !sought.is_empty() { " (whole secret)".to_owned() } else { String::new() }
     }
 
-    fn in_secret_of(&self, record: &Value) -> Vec<&ResolvedVariable> {
+    fn in_secret_of(&self, record: &Record) -> Vec<&ResolvedVariable> {
         self.variables.iter().filter(|variable| variable.is_in_secret_of(record)).collect()
     }
 }
 
-/// The references of the only variables that a record concerns; `None` if it may concern any.
-pub fn references(record: &Value) -> Option<&[Value]> {
-    record["variable_refs"].as_array().map(Vec::as_slice)
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -88,14 +83,18 @@ mod tests {
             ResolvedVariable { key: "KEY".into(), refs: vec!["key".into()], secret_refs: secret_refs.clone() };
         let mut selection = Selection::default();
         selection.add(&secret_refs, Some(variable));
-        let read = |secret: &str, variables: Value| json!({ "action": "read", "outcome": "success", "resource_ref": secret, "variable_refs": variables });
+        let read = |secret: &str, variables: Value| {
+            Record::from(
+                json!({ "action": "read", "outcome": "success", "resource_ref": secret, "variable_refs": variables }),
+            )
+        };
 
         for (record, suffix) in [
             (read("secret", json!(["key"])), "#KEY"),
             (read("secret", Value::Null), " (whole secret)"),
             (read("another", json!(["other"])), ""),
         ] {
-            assert!(!selection.excludes(&record), "{record}");
+            assert!(!selection.excludes(&record), "{record:?}");
             assert_eq!(selection.suffix(&record), suffix);
         }
 

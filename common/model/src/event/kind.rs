@@ -20,6 +20,14 @@ macro_rules! kinds {
                     $(Self::$variant => $name,)*
                 }
             }
+
+            /// The kind of this name; `None` for one that another release records.
+            pub fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
         }
     };
 }
@@ -211,6 +219,19 @@ kinds! {
     KeyExported = "KEY_EXPORTED",
 }
 
+impl EventKind {
+    /// The steps of a secret's rotation.
+    pub const ROTATION_STEPS: [Self; 7] = [
+        Self::RotationStarted,
+        Self::RotationCanary,
+        Self::RotationPromoted,
+        Self::RotationCompleted,
+        Self::RotationRolledBack,
+        Self::RotationAborted,
+        Self::RotationFailed,
+    ];
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -222,5 +243,12 @@ mod tests {
         let names: BTreeSet<_> = EventKind::ALL.iter().map(|kind| kind.name()).collect();
         assert_eq!(names.len(), EventKind::ALL.len());
         assert!(names.iter().all(|name| name.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')));
+        assert!(EventKind::ALL.iter().all(|kind| EventKind::parse(kind.name()) == Some(*kind)));
+    }
+
+    #[test]
+    fn every_step_of_a_rotation_is_listed() {
+        let named = EventKind::ALL.iter().copied().filter(|kind| kind.name().starts_with("ROTATION_"));
+        assert_eq!(named.collect::<Vec<_>>(), EventKind::ROTATION_STEPS);
     }
 }

@@ -320,7 +320,7 @@ async fn ask<Out: DeserializeOwned>(run: &Run<'_>, incident: &str, mut call: Cal
 }
 
 fn records(page: &Page) -> impl Iterator<Item = &Value> {
-    page.records.iter().map(|hit| &hit.record)
+    page.records.iter().map(|hit| &hit.record.stored)
 }
 
 pub(crate) fn time_in(text: &Value) -> Option<Timestamp> {

@@ -91,7 +91,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let next = Cursor { period, positions: page.positions, missing: cursor.missing, writes: page.writes };
     let next = (!next.positions.is_empty()).then(|| next.encode()).transpose();
 
-    let records = page.records.into_iter().map(|(member, record)| Hit { member: name(member), record });
+    let records = page.records.into_iter().map(|(member, record)| Hit { member: name(member), record: record.into() });
 
     // A removed member took its files with it.
     let removed = rows::last_removal(worker.reader())?.filter(|time| filter.since.is_none_or(|since| since < *time));

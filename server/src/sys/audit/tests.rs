@@ -3,12 +3,13 @@ use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
 use std::rc::Rc;
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::text::{Label, Names};
 use keyward_api::kv::KEY_HEADER;
 use keyward_audit::search::{Filter, Search};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::event::EventOutcome;
+use keyward_model::event::{EventKind, EventOutcome};
 use serde_json::{Value, json};
 
 use crate::testing::people::as_root;
@@ -92,7 +93,8 @@ fn the_readers_of_a_key_are_told_from_those_of_the_whole_secret() {
             assert_eq!(execute_request(worker, request).await.0, 200);
         }
         as_root(worker, "GET", "secret/data/app", Value::Null).await;
-        let reads: Vec<_> = records(worker).into_iter().filter(|record| record["event"] == "SECRET_PERMIT").collect();
+        let all = records(worker).into_iter().map(Record::from);
+        let reads: Vec<_> = all.filter(|record| record.is(EventKind::SecretPermit)).collect();
 
         let whole = "secret/app (whole secret)";
         for (pointer, expected, is_misspelt) in [
@@ -108,6 +110,27 @@ fn the_readers_of_a_key_are_told_from_those_of_the_whole_secret() {
             let shown: Vec<_> = kept.map(|record| names.what(record)).collect();
             assert_eq!(shown, Vec::from_iter(expected.iter().map(|text| Label::Name((*text).to_owned()))));
         }
+    });
+}
+
+#[test]
+fn the_type_of_readers_finds_the_members_that_the_server_writes() {
+    on_a_node(async |worker, _| {
+        as_root(worker, "POST", "secret/data/app", json!({ "data": { "KEY": "a" } })).await;
+        as_root(worker, "GET", "secret/data/app", Value::Null).await;
+        as_root(worker, "POST", "sys/policies/acl/none", json!({ "policy": "# no rights" })).await;
+
+        let all: Vec<_> = records(worker).into_iter().map(Record::from).collect();
+        assert!(all.iter().all(|it| it.event.is_some() && it.outcome.is_some() && it.time().is_some()), "{all:?}");
+        let last = |event| all.iter().rfind(|record| record.is(event)).unwrap();
+
+        let write = last(EventKind::VersionCreated);
+        let read = last(EventKind::SecretPermit);
+        assert_eq!([write.action.as_str(), read.action.as_str()], ["write", "read"]);
+        assert!(write.index.is_some() && read.index.is_none() && read.kv_version == Some(1));
+        assert!(read.resource_ref.is_some() && read.resource_ref == write.resource_ref);
+        assert!(read.request_id.is_some() && read.subject.id.is_some() && read.auth.token_jti_hash.is_some());
+        assert_eq!(last(EventKind::SysConfig).change.object.as_deref(), Some("policy"));
     });
 }
 

@@ -5,6 +5,7 @@ mod callers;
 mod cluster;
 mod commands;
 mod names;
+mod requests;
 mod results;
 mod row;
 mod variable;
@@ -12,6 +13,7 @@ mod variable;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keyward_api::audit::record::Record;
 use keyward_api::audit::text::{RECORDS_PER_LOOKUP, path_of};
 use keyward_api::audit::uris::OBJECTS;
 use keyward_audit::search::{Filter, Note, StreamStart};
@@ -19,7 +21,6 @@ use keyward_model::Timestamp;
 use keyward_model::event::OriginRef;
 use keyward_model::secret_uri::Pointer;
 use results::Results;
-use serde_json::Value;
 use variable::ChangeFilter;
 
 use super::{ArchiveAccess, Session, TAMPERED, location};
@@ -221,13 +222,12 @@ fn search_files<E: Edition>(
         });
         let line = line.map_err(failed)?;
         let ended = line.is_none();
-        records.extend(line.and_then(|line| serde_json::from_slice::<Value>(&line).ok()));
+        records.extend(line.and_then(|line| serde_json::from_slice::<Record>(&line).ok()));
 
         if records.len() == RECORDS_PER_LOOKUP || ended {
             session.output.progress("");
             results.select(session, &mut records)?;
-            results.print(session, &records)?;
-            records.clear();
+            results.print(session, std::mem::take(&mut records))?;
         }
 
         if ended {
@@ -235,6 +235,7 @@ fn search_files<E: Edition>(
         }
     }
 
+    results.finish(session)?;
     damaged += downloads.lost;
     if damaged > 0 {
         session.output.hint(&format!("{damaged} damaged places were skipped: records may be missing from this result"));

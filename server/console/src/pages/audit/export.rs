@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::Page;
 use keyward_api::audit::text::{Label, Names, action, outcome};
-use serde_json::Value;
 
 use super::filters::Filters;
 use super::member_name;
@@ -29,7 +29,7 @@ pub(super) async fn file(context: &Context) -> Outcome {
         let found = scan.page(context, &after, BATCH_RECORDS).await?;
         export.gaps.extend(gaps(&found));
         for hit in &found.records {
-            if hit.record["id"].as_str().is_none_or(|id| seen.insert(id.to_owned())) {
+            if hit.record.id.as_ref().is_none_or(|id| seen.insert(id.clone())) {
                 export.rows.push(fields(&hit.record, &scan.names));
             }
         }
@@ -53,18 +53,17 @@ pub(super) async fn file(context: &Context) -> Outcome {
     export.reply(context, "audit")
 }
 
-fn fields(record: &Value, names: &Names) -> Vec<Field> {
-    let text = |value: &Value| Field::text(value.as_str().unwrap_or_default());
+fn fields(record: &Record, names: &Names) -> Vec<Field> {
     let whole = |(Label::Name(text) | Label::Id(text)): Label| Field::Text(text);
     vec![
-        text(&record["ts"]),
+        Field::text(record.ts.as_str()),
         whole(names.who(record)),
-        text(&record["source"]["ip"]),
+        Field::text(record.source.ip.as_str()),
         Field::Text(action(record)),
         whole(names.what(record)),
-        record["kv_version"].as_u64().map_or(Field::Text(String::new()), Field::Number),
+        record.kv_version.map_or(Field::Text(String::new()), Field::Number),
         Field::text(outcome(record)),
-        text(&record["request_id"]),
+        Field::text(record.request_id.as_deref().unwrap_or_default()),
     ]
 }
 

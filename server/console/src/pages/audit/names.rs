@@ -1,9 +1,9 @@
 //! The names behind the references in records, as far as the person may look them up.
 
 use keyward_api::audit::ResolveRequest;
+use keyward_api::audit::record::Record;
 use keyward_api::audit::text::{Names, RECORDS_PER_LOOKUP};
 use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
-use serde_json::Value;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -24,7 +24,7 @@ pub(super) async fn look_up(
 }
 
 /// Looks up the secrets and tokens of these records, and the entities of their callers.
-pub(super) async fn resolve(context: &Context, names: &mut Names, records: &[&Value]) -> Result<(), Failure> {
+pub(super) async fn resolve(context: &Context, names: &mut Names, records: &[&Record]) -> Result<(), Failure> {
     for records in records.chunks(RECORDS_PER_LOOKUP) {
         if let Some(request) = names.next_request(records) {
             names.add(context.call(RESOLVE_AUDIT_NAMES.with(&request)).await?);

@@ -2,9 +2,9 @@
 
 use askama::Template;
 use keyward_api::audit::search::{Hit, Page};
-use keyward_api::audit::text::{Label, Names, POLICIES, action, entity_id, outcome, path_of, reference};
+use keyward_api::audit::text::{Label, Names, POLICIES, action, outcome, path_of};
 use keyward_api::wording::entry_document;
-use serde_json::Value;
+use keyward_model::event::EventOutcome;
 
 use super::filters::Filters;
 use super::scan::Scan;
@@ -74,14 +74,13 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
 
 fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
     let record = &hit.record;
-    let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let token = names.token(record);
     let resource = names.resource(record);
     let path = resource.filter(|uri| !uri.starts_with(POLICIES)).map(path_of);
     let principal = token.map(|token| format!("token:{}", token.accessor));
-    let principal = principal.or_else(|| entity_id(record).map(|id| format!("entity:{id}")));
-    let explain = principal.zip(path.as_ref()).filter(|_| text("/outcome") == "deny").map(|(principal, path)| {
-        Link::to("explain").with("principal", principal).with("path", path).with("action", text("/action"))
+    let principal = principal.or_else(|| record.entity_id().map(|id| format!("entity:{id}")));
+    let explain = principal.zip(path.as_ref()).filter(|_| record.is_denial()).map(|(principal, path)| {
+        Link::to("explain").with("principal", principal).with("path", path).with("action", record.action.as_str())
     });
 
     let page = resource.map(|uri| match path_of(uri) {
@@ -89,42 +88,42 @@ fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
         path => link_to(&path),
     });
 
-    let same_caller = record["subject"]["id"].as_str().map(|id| Link::to("audit").with("subject", id));
-    let tone = match text("/outcome") {
-        "success" => "ok",
-        "deny" => "bad",
+    let same_caller = record.subject.id.as_deref().map(|id| Link::to("audit").with("subject", id));
+    let tone = match record.outcome {
+        Some(EventOutcome::Success) => "ok",
+        Some(EventOutcome::Deny) => "bad",
         _ => "warn",
     };
 
-    let rule = text("/determining/0");
+    let rule = record.determining.first().map_or("", String::as_str);
     let facts = [
-        ("Event", text("/event")),
-        ("Action", text("/action")),
-        ("Object", text("/change/object")),
-        ("Code", text("/code")),
+        ("Event", record.event_name.as_str()),
+        ("Action", record.action.as_str()),
+        ("Object", record.change.object.as_deref().unwrap_or_default()),
+        ("Code", record.code.as_str()),
         ("Deciding rule", if entry_document(rule).is_some() { "an access entry" } else { rule }),
-        ("Purpose", text("/purpose_of_use")),
-        ("Alias", text("/alias")),
-        ("Destination", text("/egress/destination")),
+        ("Purpose", record.purpose_of_use.as_deref().unwrap_or_default()),
+        ("Alias", record.alias.as_str()),
+        ("Destination", record.egress.destination.as_str()),
         ("Token", token.map_or("", |token| &token.display_name)),
         ("Token accessor", token.map_or("", |token| &token.accessor)),
-        ("Entity", entity_id(record).unwrap_or_default()),
-        ("Request", text("/request_id")),
-        ("Decision", text("/decision_id")),
+        ("Entity", record.entity_id().unwrap_or_default()),
+        ("Request", record.request_id.as_deref().unwrap_or_default()),
+        ("Decision", record.decision_id.as_str()),
         ("Recorded by", member_name(hit.member.as_deref())),
     ];
     Row {
-        time: Time::exact(text("/ts")),
+        time: Time::exact(record.ts.as_str()),
         who: cell(names.who(record), same_caller),
-        from: text("/source/ip"),
+        from: &record.source.ip,
         action: action(record),
-        same_resource: reference(record).map(|it| Link::to("audit").with("secret", path.as_deref().unwrap_or(it))),
+        same_resource: record.reference().map(|it| Link::to("audit").with("secret", path.as_deref().unwrap_or(it))),
         what: cell(names.what(record), page),
-        version: record["kv_version"].as_u64(),
+        version: record.kv_version,
         outcome: (outcome(record), tone),
         explain,
         facts: facts.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
-        json: format!("{record:#}"),
+        json: format!("{:#}", record.stored),
     }
 }
 
@@ -152,7 +151,7 @@ mod tests {
             "action": "read", "event": "SECRET_DENY", "outcome": "deny", "resource_ref": "rr1.1.BGu5QZxrFXEm9h0Pz3Yfnw",
             "subject": { "id": "0123456789abcdef", "type": "token" },
         });
-        let hit = Hit { member: None, record };
+        let hit = Hit { member: None, record: record.into() };
         let names = Names::default();
         let row = row(&hit, &names);
         assert_eq!((row.who.text.as_str(), row.what.text.as_str()), ("token 0123456789abcd…", "rr1.1.BGu5QZxr…"));
@@ -164,7 +163,7 @@ mod tests {
     fn an_administrative_record_shows_its_verb_and_object() {
         let change = json!({ "object": "hook", "verb": "rotate_key", "ref": "rr1.1.a.0b" });
         let record = json!({ "action": "administer", "event": "SYS_CONFIG", "change": change });
-        let hit = Hit { member: None, record };
+        let hit = Hit { member: None, record: record.into() };
         let mut names = Names::default();
         names.uris.insert("rr1.1.a.0b".into(), Some("keyward+object://sys/hooks/deploy".into()));
         let row = row(&hit, &names);
@@ -174,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_request_for_approval_is_not_shown_as_a_read() {
-        assert_eq!(action(&json!({ "action": "read", "event": "APPROVAL_REQUESTED" })), "approval requested");
-        assert_eq!(action(&json!({ "action": "read", "event": "SECRET_PERMIT" })), "read");
+        assert_eq!(action(&json!({ "action": "read", "event": "APPROVAL_REQUESTED" }).into()), "approval requested");
+        assert_eq!(action(&json!({ "action": "read", "event": "SECRET_PERMIT" }).into()), "read");
     }
 }

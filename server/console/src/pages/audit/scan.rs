@@ -1,10 +1,10 @@
 //! The pages of one search, with the names in their records.
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::Page;
 use keyward_api::audit::text::Names;
 use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_model::secret_uri::Pointer;
-use serde_json::Value;
 
 use super::RESOLVE;
 use super::filters::Filters;
@@ -76,7 +76,7 @@ impl<'a> Scan<'a> {
         Ok(found)
     }
 
-    fn select(&mut self, record: &Value) -> bool {
+    fn select(&mut self, record: &Record) -> bool {
         if self.filters.rights {
             return self.names.changes_access_to(record, Pointer::split(self.filters.secret).name);
         }

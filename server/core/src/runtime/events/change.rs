@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use keyward_model::event::Ulid;
+use keyward_model::event::{EventKind, Ulid};
 use keyward_model::{Change, Command, Id, Row, Table, Timestamp};
 use keyward_storage::Scope;
 use serde::Deserialize;
@@ -70,9 +70,13 @@ kinds! {
     TokenRevoked = "token_revoked";
 }
 
+fn is_rotation(event: &[u8]) -> bool {
+    EventKind::ROTATION_STEPS.iter().any(|step| step.name().as_bytes() == event)
+}
+
 /// Returns whether changes with this audit event name are buffered.
 pub(super) fn is_watched(event: &[u8]) -> bool {
-    event.starts_with(b"ROTATION_")
+    is_rotation(event)
         || activates_rules(event)
         || matches!(
             event,
@@ -298,7 +302,7 @@ impl BufferedChange {
             "VERSION_DESTROYED" => Kind::VersionDestroyed,
             "GRANT_REVOKED" => Kind::GrantRevoked,
             "LEASE_REVOKED" => Kind::LeaseRevoked,
-            name if name.starts_with("ROTATION_") => Kind::RotationState,
+            name if is_rotation(name.as_bytes()) => Kind::RotationState,
             name if activates_rules(name.as_bytes()) => Kind::PolicyActivated,
             _ => self.rows.marked?,
         };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::{Page, SearchRequest};
 use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_core::error::Refusal;
@@ -12,7 +13,6 @@ use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use serde_json::Value;
 
 /// The time for which the logins of one page are searched. The result then says how far back it looked.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -93,10 +93,10 @@ impl LastLogins {
 }
 
 /// The entity and time of a login that ended with a token, and so not at the question for a second factor.
-fn login_in(record: &Value) -> Option<(Id, &str)> {
-    let has_token = record["auth"]["token_jti_hash"].is_string() || record["rollup"].is_object();
-    if record["outcome"] != "success" || !has_token {
+fn login_in(record: &Record) -> Option<(Id, &str)> {
+    let has_token = record.auth.token_jti_hash.is_some() || record.rollup.is_some();
+    if !record.is_success() || !has_token {
         return None;
     }
-    Some((Id::from_uuid(record["subject"]["id"].as_str()?)?, record["ts"].as_str()?))
+    Some((Id::from_uuid(record.subject.id.as_deref()?)?, record.ts.as_str()))
 }

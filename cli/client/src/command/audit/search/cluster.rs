@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::{PAGE_RECORDS_MAX, Page, SearchRequest};
 use keyward_api::audit::text::RECORDS_PER_LOOKUP;
 use keyward_api::routes::audit::SEARCH_AUDIT;
 use keyward_audit::search::Filter;
 use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
-use serde_json::Value;
 
 use super::results::Results;
 use crate::command::Session;
@@ -36,7 +37,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
 
         failures.extend(page.failures());
         notes.extend(limits(&page, filter));
-        oldest = page.records.last().and_then(|hit| hit.record["ts"].as_str()).map(str::to_owned).or(oldest);
+        oldest = page.records.last().map(|hit| hit.record.ts.clone()).or(oldest);
 
         let mut found =
             page.records.into_iter().map(|hit| hit.record).filter(|it| matches_lists(filter, it)).peekable();
@@ -44,12 +45,7 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
             let mut batch = found.by_ref().take(RECORDS_PER_LOOKUP).collect();
             results.select(session, &mut batch)?;
             for record in batch {
-                let order = (
-                    record["ts"].to_string(),
-                    record["index"].as_u64().or(record["seq"].as_u64()),
-                    record["id"].to_string(),
-                );
-                held.insert(order, record.to_string());
+                held.insert((record.ts, record.index.or(record.seq), record.id), record.stored.to_string());
             }
         }
 
@@ -69,9 +65,10 @@ pub(super) fn search(session: &mut Session, filter: &Filter, results: &mut Resul
 
     session.output.progress("");
     for lines in held.into_values().collect::<Vec<String>>().chunks(RECORDS_PER_LOOKUP) {
-        let batch: Vec<Value> = lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        results.print(session, &batch)?;
+        let batch: Vec<Record> = lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        results.print(session, batch)?;
     }
+    results.finish(session)?;
     for cause in notes.iter().chain(&failures) {
         session.output.hint(&format!("records may be missing: {}", printable(cause)));
     }
@@ -89,12 +86,12 @@ fn follows_older_release(client: &Client, until: Option<&str>) -> Result<bool, C
 
     loop {
         let page = client.call(&SEARCH_AUDIT.with(&query))?;
-        for record in page.records.iter().map(|hit| &hit.record).filter(|record| record["index"].is_u64()) {
-            if record["summary"].is_string() {
+        for record in page.records.iter().map(|hit| &hit.record).filter(|record| record.index.is_some()) {
+            if record.summary.is_some() {
                 return Ok(false);
             }
-            let is_policy = record["event"] == "SYS_CONFIG" && record["change"]["object"] == "policy";
-            if is_policy || record["event"] == "POLICY_ACTIVATED" {
+            let is_policy = record.is(EventKind::SysConfig) && record.change.object.as_deref() == Some("policy");
+            if is_policy || record.is(EventKind::PolicyActivated) {
                 return Ok(true);
             }
         }
@@ -125,10 +122,10 @@ fn query(filter: &Filter) -> SearchRequest {
 }
 
 /// The server takes only one event and one token.
-fn matches_lists(filter: &Filter, record: &Value) -> bool {
-    let is_among = |wanted: &[String], value: &Value| wanted.is_empty() || wanted.iter().any(|one| value == one);
-    let tokens = [&record["auth"]["token_jti_hash"], &record["subject"]["id"]];
-    is_among(&filter.events, &record["event"]) && tokens.into_iter().any(|token| is_among(&filter.tokens, token))
+fn matches_lists(filter: &Filter, record: &Record) -> bool {
+    let mut tokens = record.auth.token_jti_hash.iter().chain(&record.subject.id);
+    (filter.events.is_empty() || filter.events.contains(&record.event_name))
+        && (filter.tokens.is_empty() || tokens.any(|token| filter.tokens.contains(token)))
 }
 
 /// The parts of the period that the cluster no longer has.

@@ -1,175 +1,123 @@
-//! The records that say what a caller did. One command also leaves records of its lookups and steps.
+//! The records that say what a caller did. One command also makes requests that only prepare or explain its work.
 
-use keyward_model::Timestamp;
-use serde_json::Value;
+use std::collections::BTreeMap;
 
-/// The most time between a command's lookup and its change.
-const COMMAND_S: i64 = 1;
-/// The most records in one line. A larger batch has a line for each secret.
-const JOINED_MAX: usize = 8;
+use keyward_api::audit::record::Record;
+use keyward_api::error::Code;
+use keyward_model::event::EventKind;
 
-/// The records of each line. A denial and the read of a value are never left out.
-pub(super) fn lines(records: &[Value]) -> Vec<Vec<&Value>> {
-    let records: Vec<&Value> = records.iter().filter(|record| !is_lookup(record)).collect();
-    let stands_alone = |at: &usize| {
-        let (earlier, rest) = records.split_at(*at);
-        rest.split_first().is_some_and(|(record, later)| !prepares(record, later) && !repeats(record, earlier))
-    };
-    let own: Vec<&Value> = (0..records.len()).filter(stands_alone).map(|at| records[at]).collect();
+use super::requests::{Line, Request, is_attempt, is_question, is_rotation, is_view, leads_to};
 
-    let is_one_request =
-        |one: &&Value, other: &&Value| one["request_id"].is_string() && one["request_id"] == other["request_id"];
-    own.chunk_by(is_one_request).flat_map(of_request).collect()
+/// The lines of these records, the oldest first. A denial and the read of a value are never left out.
+pub(super) fn lines(records: &[Record]) -> Vec<Line<'_>> {
+    let mut by_token: BTreeMap<Option<&str>, Vec<&Record>> = BTreeMap::new();
+    for record in records.iter().filter(|record| !is_question(record)) {
+        by_token.entry(record.auth.token_jti_hash.as_deref()).or_default().push(record);
+    }
+
+    let mut lines = Vec::new();
+    for (token, own) in by_token {
+        let requests = Request::all_in(&own);
+        if token.is_some() {
+            lines.extend(of_caller(&requests));
+        } else {
+            // Requests without a token may come from different callers.
+            lines.extend(requests.iter().flat_map(Request::lines));
+        }
+    }
+    lines.sort_by_cached_key(|line| line.first().and_then(|record| record.time()));
+    lines
 }
 
-fn of_request<'a>(records: &[&'a Value]) -> Vec<Vec<&'a Value>> {
-    let mut records = records.to_vec();
-    if records.iter().any(|record| !is_view(record) && !is_batch(record)) {
-        records.retain(|record| !is_view(record));
-    }
-    // The frame around a batch only repeats the refusal of its item.
-    if records.iter().any(|record| !is_success(record) && !is_batch(record)) {
-        records.retain(|record| !is_batch(record));
-    }
-    // An approval that says the change in words also stands for the rules that it activates.
-    if records.iter().any(|record| record["summary"].is_string()) {
-        records.retain(|record| record["event"] != "POLICY_ACTIVATED" || record["summary"].is_string());
-    }
-    // The step of a rotation says more than the moves of versions and aliases that it consists of.
-    if records.iter().any(|record| is_rotation(record)) {
-        records.retain(|record| is_rotation(record) || !is_success(record) || record["event"] == "SECRET_PERMIT");
-    }
-
-    let Some(first) = records.first() else { return Vec::new() };
-    let is_alike = records.iter().all(|it| it["event"] == first["event"] && it["action"] == first["action"]);
-    let is_copy = records.iter().all(|it| it["event"] == "SECRET_PERMIT" || it["event"] == "VERSION_CREATED");
-    let are_views = records.iter().all(|record| is_view(record));
-    let is_one_line = records.iter().all(|record| is_success(record)) && (is_alike || is_copy || are_views);
-
-    if is_one_line && records.len() <= JOINED_MAX {
-        vec![records]
-    } else {
-        records.into_iter().map(|record| vec![record]).collect()
-    }
+/// The number of records before the last pause, which no command spans; without a pause, all of them.
+pub(super) fn complete(records: &[Record]) -> usize {
+    (1..records.len()).rfind(|at| !leads_to(&records[*at - 1], &records[*at])).unwrap_or(records.len())
 }
 
-/// A question about a mount, the caller's own rights or a secret's existence, or the frame around a batch.
-fn is_lookup(record: &Value) -> bool {
-    let is_question = record["event"] == "SYS_READ" && record["action"] == "lookup";
-    let is_absent = reads_no_value(record) && record["code"] == "SECRET_NOT_FOUND";
-    is_absent || (is_success(record) && (is_question || is_batch(record)))
+fn of_caller<'a>(requests: &[Request<'a>]) -> Vec<Line<'a>> {
+    // A deed is a request that is more than a view.
+    let deeds: Vec<usize> = (0..requests.len()).filter(|at| !requests[*at].has_only(is_view)).collect();
+
+    let mut lines = Vec::new();
+    for (at, request) in requests.iter().enumerate() {
+        let (earlier, later) = deeds.split_at(deeds.partition_point(|deed| *deed <= at));
+        let last_deed = earlier.last().map(|deed| &requests[*deed]).filter(|deed| deed.leads_to(request));
+        let next_deed = later.first().map(|deed| &requests[*deed]).filter(|deed| request.leads_to(deed));
+        let next = requests.get(at + 1).filter(|next| request.leads_to(next));
+
+        let is_step = next_deed.is_some_and(|deed| prepares(request, deed))
+            || last_deed.is_some_and(|deed| explains(request, deed))
+            || next.is_some_and(|next| introduces(request, next));
+        if !is_step {
+            for line in request.lines() {
+                add(&mut lines, line);
+            }
+        }
+    }
+    lines
 }
 
-/// A request prepares a change if the same token needed it for that change, and makes the change at once.
-fn prepares(record: &Value, later: &[&Value]) -> bool {
-    let end = time(record).map(|time| time.plus_seconds(COMMAND_S));
-    let soon = later.iter().take_while(|next| time(next) <= end);
-    let mut own = soon.filter(|next| is_same_token(record, next) && is_success(next));
-
-    // A look at settings that names no object is a step of the next request.
-    if is_view(record) && record["action"] == "administer" && record["change"].is_null() {
-        return own.next().is_some();
+/// Returns true if a command needs `request` for `deed`.
+fn prepares(request: &Request<'_>, deed: &Request<'_>) -> bool {
+    if request.has_only(is_view) {
+        return deed.has(is_attempt) && request.concerns(deed);
     }
-    if is_view(record) {
-        let concerns = |next: &Value| {
-            let secrets = [record, next].map(|it| it["resource_ref"].as_str());
-            !matches!(secrets, [Some(one), Some(other)] if one != other)
-        };
-        return own.any(|next| is_change(next) && concerns(next));
-    }
-    if record["event"] == "POLICY_DRAFTED" {
-        return own.any(|next| next["event"] == "POLICY_ACTIVATED");
+    if request.has_only(|record| record.is(EventKind::PolicyDrafted) && record.is_success()) {
+        return deed.has(|record| record.is(EventKind::PolicyActivated) && record.is_success());
     }
     // A name with `#` is first tried as that of a secret.
-    is_rotation(record) && record["code"] == "SECRET_NOT_FOUND" && own.any(|next| is_rotation(next))
+    request.has_only(|record| is_rotation(record) && record.has_code(Code::SECRET_NOT_FOUND)) && deed.has(is_rotation)
 }
 
-/// The request of a team command repeats its step, which has already said the change in words. A view that the server
-/// makes for a request adds nothing to it either.
-fn repeats(record: &Value, earlier: &[&Value]) -> bool {
-    let cause = &record["correlation_id"];
-    if is_view(record) && cause.is_string() && earlier.last().is_some_and(|last| last["request_id"] == *cause) {
-        return true;
-    }
-    if record["event"] != "SYS_CONFIG" || !is_success(record) || record["summary"].is_string() {
-        return false;
-    }
-    let Some((end, took_us)) = time(record).zip(record["latency_us"]["total"].as_i64()) else { return false };
-    let start = Timestamp(end.0.saturating_sub(took_us.saturating_mul(1000)));
-    let mut steps = earlier.iter().rev().take_while(|step| time(step) > Some(start));
-    steps.any(|step| is_same_token(record, step) && step["summary"].is_string())
+/// After a refusal or the step of a rotation, a command looks at the secret and its folders to word its advice.
+fn explains(request: &Request<'_>, deed: &Request<'_>) -> bool {
+    let is_of_existence = |record: &Record| is_view(record) && !record.names_only && !record.is(EventKind::SysRead);
+    request.has_only(is_of_existence)
+        && deed.has(|record| !record.is_success() || is_rotation(record))
+        && request.concerns(deed)
 }
 
-/// A successful look at names, metadata or settings.
-fn is_view(record: &Value) -> bool {
-    let is_of_settings =
-        record["event"] == "SYS_READ" && matches!(record["action"].as_str(), Some("administer" | "policy_read"));
-    is_success(record) && (reads_no_value(record) || is_of_settings || record["event"] == "LISTED")
+/// A look at settings that names no object comes before the request itself, and a listing finds the environments.
+fn introduces(request: &Request<'_>, next: &Request<'_>) -> bool {
+    let has_no_object = |it: &Record| is_view(it) && it.action == "administer" && it.change.object.is_none();
+    let is_listing = |record: &Record| is_view(record) && record.is(EventKind::Listed);
+    request.has_only(has_no_object) || (request.has_only(is_listing) && next.has_only(|record| record.names_only))
 }
 
-fn reads_no_value(record: &Value) -> bool {
-    record["names_only"] == true || record["event"] == "METADATA_READ"
+/// Adds the line of a change. The reads and denials that led to it must be shown, so they join it.
+fn add<'a>(lines: &mut Vec<Line<'a>>, line: Line<'a>) {
+    let count = match (lines.as_slice(), line.as_slice()) {
+        ([.., trial], [change]) if is_denied_trial(trial, change) => 1,
+        ([.., current, earlier], [write]) if is_rollback(current, earlier, write) => 2,
+        _ => 0,
+    };
+    let start = lines.len() - count;
+    let mut joined = lines.split_off(start).concat();
+    joined.extend(line);
+    lines.push(joined);
 }
 
-/// Only a change has a place in the replicated log, or is one of settings.
-fn is_change(record: &Value) -> bool {
-    record["index"].is_u64() || record["event"] == "SYS_CONFIG"
+/// A command goes on to its change even if it may not read the names first, or may not rotate a name with `#`.
+fn is_denied_trial(line: &[&Record], change: &Record) -> bool {
+    let [trial] = line else { return false };
+    let is_trial = if trial.resource_ref == change.resource_ref {
+        trial.action == "read" && is_attempt(change)
+    } else {
+        trial.action == "rotate" && change.action == "rotate"
+    };
+    is_trial && trial.is_denial() && change.is_denial() && trial.code == change.code && leads_to(trial, change)
 }
 
-fn is_rotation(record: &Value) -> bool {
-    record["event"].as_str().is_some_and(|event| event.starts_with("ROTATION_"))
-}
-
-fn is_batch(record: &Value) -> bool {
-    record["event"] == "BULK"
-}
-
-fn is_success(record: &Value) -> bool {
-    record["outcome"] == "success"
-}
-
-fn is_same_token(one: &Value, other: &Value) -> bool {
-    let token = &one["auth"]["token_jti_hash"];
-    token.is_string() && *token == other["auth"]["token_jti_hash"]
-}
-
-fn time(record: &Value) -> Option<Timestamp> {
-    Timestamp::parse_rfc3339(record["ts"].as_str()?)
+/// `kv rollback` reads the current version and an earlier one, and writes that again.
+fn is_rollback(current: &[&Record], earlier: &[&Record], write: &Record) -> bool {
+    let [current] = current else { return false };
+    let [earlier] = earlier else { return false };
+    let is_read = |read: &Record| {
+        read.is(EventKind::SecretPermit) && read.is_success() && read.resource_ref == write.resource_ref
+    };
+    let goes_back = earlier.kv_version < current.kv_version && is_read(current) && is_read(earlier);
+    goes_back && write.is(EventKind::VersionCreated) && write.is_success() && leads_to(current, write)
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn record(request: &str, event: &str, action: &str, outcome: &str) -> Value {
-        let auth = json!({ "token_jti_hash": "token" });
-        let ts = "2027-01-10T09:34:59.000Z";
-        json!({ "request_id": request, "event": event, "action": action, "outcome": outcome, "auth": auth, "ts": ts })
-    }
-
-    #[test]
-    fn a_refused_batch_has_the_line_of_its_item() {
-        let records = [record("1", "SECRET_DENY", "destroy", "deny"), record("1", "BULK", "", "deny")];
-        assert_eq!(lines(&records), [[&records[0]]]);
-        assert_eq!(lines(&records[1..]), [[&records[1]]]);
-    }
-
-    #[test]
-    fn views_without_an_object_have_one_line() {
-        let records = ["1", "2", "3"].map(|request| record(request, "SYS_READ", "administer", "success"));
-        assert_eq!(lines(&records), [[&records[2]]]);
-    }
-
-    #[test]
-    fn an_approval_has_one_line() {
-        let mut approval = record("1", "APPROVAL_GIVEN", "administer", "success");
-        approval["summary"] = "reference".into();
-        let mut step = record("2", "SYS_READ", "policy_read", "success");
-        step["correlation_id"] = "1".into();
-
-        let records = [record("1", "POLICY_ACTIVATED", "policy_activate", "success"), approval, step];
-        assert_eq!(lines(&records), [[&records[1]]]);
-    }
-}
+mod tests;

@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::{ResolveRequest, text, uris};
 use keyward_api::directory::{Matches, PartyQuery};
 use keyward_api::routes::audit::{LIST_AUDIT_HEADS, RESOLVE_AUDIT_NAMES};
 use keyward_api::routes::team::SEARCH_DIRECTORY;
 use keyward_sdk::Error;
-use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -60,7 +60,7 @@ impl Names {
     }
 
     /// Resolves the references in these records that are not cached yet.
-    pub(super) fn resolve(&mut self, session: &mut Session, records: &[Value]) {
+    pub(super) fn resolve(&mut self, session: &mut Session, records: &[&Record]) {
         if self.nodes.is_none() && !records.is_empty() {
             self.nodes = Some(nodes(session).unwrap_or_default());
         }
@@ -72,8 +72,7 @@ impl Names {
             self.known = text::Names { variables, ..text::Names::default() };
         }
 
-        let records: Vec<&Value> = records.iter().collect();
-        let ids = self.known.next_entities(&records);
+        let ids = self.known.next_entities(records);
         if !ids.is_empty() && !self.lacks_directory && session.output.format() == Format::Table {
             let found = entities(session, &ids);
             self.lacks_directory = found.is_none();
@@ -83,7 +82,7 @@ impl Names {
                 .extend(parties.filter_map(|party| Some((party.id?, Some(party.label.unwrap_or(party.name))))));
         }
 
-        let Some(request) = self.known.next_request(&records) else { return };
+        let Some(request) = self.known.next_request(records) else { return };
         match session.client().and_then(|client| Ok(client.plain().call(&RESOLVE_AUDIT_NAMES.with(&request))?)) {
             Ok(found) => {
                 for gap in found.gaps.iter().filter(|gap| self.gaps.insert((*gap).clone())) {
@@ -102,8 +101,8 @@ impl Names {
     }
 
     /// The name of the record's node.
-    pub(super) fn node(&self, record: &Value) -> Option<&str> {
-        self.nodes.as_ref()?.get(record["node"].as_str()?).map(String::as_str)
+    pub(super) fn node(&self, record: &Record) -> Option<&str> {
+        self.nodes.as_ref()?.get(&record.node).map(String::as_str)
     }
 }
 

@@ -1,11 +1,12 @@
 //! A record in a table, and as JSON.
 
-use keyward_api::audit::text::{Label, action, entity_id, outcome};
+use keyward_api::audit::record::Record;
+use keyward_api::audit::text::{Label, action, outcome};
 use keyward_api::wording::time;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::commands;
 use super::names::Names;
+use super::requests::{Line, is_frame};
 use crate::terminal::text::escaped;
 
 const COLUMNS: usize = 7;
@@ -22,8 +23,6 @@ pub(super) struct Table {
     widths: [usize; COLUMNS],
     /// For a table of gains and losses: the paths that they must concern, if any.
     rights: Option<Vec<String>>,
-    /// Each record gets a line, and not only each command.
-    shows_all: bool,
 }
 
 impl Table {
@@ -31,22 +30,17 @@ impl Table {
         Self { rights: Some(paths.to_vec()), ..Self::default() }
     }
 
-    pub(super) fn of_records(shows_all: bool) -> Self {
-        Self { shows_all, ..Self::default() }
-    }
-
     /// The table is empty until its first line is written.
     pub(super) fn is_empty(&self) -> bool {
         self.widths == [0; COLUMNS]
     }
 
-    /// Renders a batch of records, with headers before the first.
-    pub(super) fn lines(&mut self, records: &[Value], names: &Names) -> String {
+    /// Renders a batch of lines, with headers before the first.
+    pub(super) fn lines(&mut self, lines: &[Line<'_>], names: &Names) -> String {
         let headers: &[&str] = if self.rights.is_some() { &RIGHTS_HEADERS } else { &HEADERS };
         let mut rows: Vec<Vec<String>> = match &self.rights {
-            Some(paths) => records.iter().flat_map(|record| rights_rows(record, names, paths)).collect(),
-            None if self.shows_all => records.iter().map(|record| row(&[record], names)).collect(),
-            None => commands::lines(records).iter().map(|line| row(line, names)).collect(),
+            Some(paths) => lines.iter().flatten().flat_map(|record| rights_rows(record, names, paths)).collect(),
+            None => lines.iter().map(|line| row(line, names)).collect(),
         };
         if self.is_empty() && !rows.is_empty() {
             rows.insert(0, headers.iter().copied().map(str::to_owned).collect());
@@ -68,29 +62,29 @@ impl Table {
     }
 }
 
-/// The line of one record, or of several that have the same request and outcome.
-fn row(records: &[&Value], names: &Names) -> Vec<String> {
-    let Some(&record) = records.first() else { return Vec::new() };
-    let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-    let node = names.node(record).map_or_else(|| text("/node").chars().take(8).collect(), str::to_owned);
+/// The line of one record, or of several of one command.
+fn row(records: &[&Record], names: &Names) -> Vec<String> {
+    let Some(record) = records.first() else { return Vec::new() };
+    let node = names.node(record).map_or_else(|| record.node.chars().take(8).collect(), str::to_owned);
 
     let (Label::Name(mut who) | Label::Id(mut who)) = names.known.who(record);
     // Many tokens have the same display name.
-    if let (None, Some(token)) = (entity_id(record), names.known.token(record)) {
+    if let (None, Some(token)) = (record.entity_id(), names.known.token(record)) {
         who = format!("{who} ({})", token.accessor);
     }
 
-    let what = |record: &Value| {
+    let what = |record: &Record| {
         let (Label::Name(mut what) | Label::Id(mut what)) = names.known.what(record);
-        let version = record["kv_version"].as_u64().filter(|_| records.len() == 1 || record["names_only"] != true);
+        let version = record.kv_version.filter(|_| records.len() == 1 || !record.names_only);
         what.extend(version.map(|version| format!(" version {version}")));
         what
     };
-    let action = joined(records.iter().map(|record| action(record)));
-    let what = joined(records.iter().map(|record| what(record)));
+    // A batch that was refused as a whole has the action, and its views have the secrets.
+    let action = joined(records.iter().filter(|it| it.outcome == record.outcome).map(|it| action(it)));
+    let what = joined(records.iter().filter(|it| records.len() == 1 || !is_frame(it)).map(|it| what(it)));
 
-    let outcome = format!("{} {}", outcome(record), text("/code"));
-    let cells: [&str; COLUMNS] = [&time(text("/ts")), &node, &who, text("/source/ip"), &action, &what, &outcome];
+    let outcome = format!("{} {}", outcome(record), record.code);
+    let cells: [&str; COLUMNS] = [&time(&record.ts), &node, &who, &record.source.ip, &action, &what, &outcome];
     cells.map(cell).to_vec()
 }
 
@@ -106,8 +100,8 @@ fn joined(texts: impl Iterator<Item = String>) -> String {
 }
 
 /// One row for each gain or loss in the record.
-fn rights_rows(record: &Value, names: &Names, paths: &[String]) -> Vec<Vec<String>> {
-    let time = time(record["ts"].as_str().unwrap_or_default());
+fn rights_rows(record: &Record, names: &Names, paths: &[String]) -> Vec<Vec<String>> {
+    let time = time(&record.ts);
     let time = time.as_str();
     let (Label::Name(who) | Label::Id(who)) = names.known.who(record);
     let Some(summary) = names.known.summary(record) else {
@@ -129,17 +123,17 @@ fn cell(text: &str) -> String {
 }
 
 /// Renders the record as one line of JSON, with the names of its references under `resolved`.
-pub(super) fn json(record: &Value, names: &Names) -> String {
-    let mut record = record.clone();
-    let token = names.known.token(&record);
+pub(super) fn json(record: &Record, names: &Names) -> String {
+    let token = names.known.token(record);
     let resolved = [
-        ("uri", json!(names.known.resource(&record))),
-        ("object", json!(names.known.object(&record))),
-        ("summary", json!(names.known.summary(&record))),
-        ("pod", json!(names.known.pod(&record))),
+        ("uri", json!(names.known.resource(record))),
+        ("object", json!(names.known.object(record))),
+        ("summary", json!(names.known.summary(record))),
+        ("pod", json!(names.known.pod(record))),
         ("accessor", json!(token.map(|token| &token.accessor))),
         ("display_name", json!(token.map(|token| &token.display_name))),
     ];
-    record["resolved"] = resolved.into_iter().filter(|(_, value)| !value.is_null()).collect();
-    format!("{record}\n")
+    let mut stored = record.stored.clone();
+    stored["resolved"] = resolved.into_iter().filter(|(_, value)| !value.is_null()).collect();
+    format!("{stored}\n")
 }

@@ -2,11 +2,10 @@
 
 use keyward_api::Hidden;
 use keyward_api::audit::ResolveRequest;
-use keyward_api::audit::variable::references;
+use keyward_api::audit::record::Record;
 use keyward_api::routes::audit::RESOLVE_AUDIT_NAMES;
 use keyward_model::event::EventKind;
 use keyward_sdk::Reference;
-use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -58,18 +57,18 @@ impl ChangeFilter {
     }
 
     /// Whether this record of the secret has changed the variable, or may have.
-    pub(super) fn matches(&self, record: &Value) -> bool {
-        if record["outcome"] != "success" || record["action"] == "read" {
+    pub(super) fn matches(&self, record: &Record) -> bool {
+        if !record.is_success() || record.action == "read" {
             return false;
         }
-        match references(record) {
-            Some(changed) => changed.iter().any(|one| self.references.iter().any(|own| one == own)),
-            None => CHANGES.iter().any(|event| record["event"] == event.name()),
+        match &record.variable_refs {
+            Some(changed) => changed.iter().any(|one| self.references.contains(one)),
+            None => record.event.is_some_and(|event| CHANGES.contains(&event)),
         }
     }
 
     /// Counts the uncertain ones among the printed records.
-    pub(super) fn count(&mut self, records: &[Value]) {
-        self.uncertain += records.iter().filter(|record| references(record).is_none()).count();
+    pub(super) fn count(&mut self, records: &[Record]) {
+        self.uncertain += records.iter().filter(|record| record.variable_refs.is_none()).count();
     }
 }

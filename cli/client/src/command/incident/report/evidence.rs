@@ -166,7 +166,7 @@ impl Evidence {
             }
 
             for hit in page.records {
-                count += usize::from(found(hit.record));
+                count += usize::from(found(hit.record.stored));
             }
 
             let start = self.start;
