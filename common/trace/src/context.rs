@@ -43,7 +43,12 @@ struct RecordedRequest {
 
 /// Runs `work` in the current context, also in a task of its own.
 pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> + use<F> {
-    CURRENT.scope(Context::current(), work)
+    within(Context::current(), work)
+}
+
+/// Runs `work` in a context that may come from another thread.
+pub fn within<F: Future>(context: Option<Context>, work: F) -> impl Future<Output = F::Output> + use<F> {
+    CURRENT.scope(context, work)
 }
 
 impl Context {

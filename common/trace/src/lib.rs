@@ -13,7 +13,7 @@ mod span;
 mod tests;
 mod tracer;
 
-pub use context::{Context, inherit};
+pub use context::{Context, inherit, within};
 pub use data::{Kind, SpanData, Value};
 pub use parent::{SpanId, TraceId, TraceParent};
 pub use span::Span;

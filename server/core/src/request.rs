@@ -11,6 +11,7 @@ pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
 pub mod input;
+pub(crate) mod lending;
 mod progress;
 pub mod staleness;
 mod strict;
@@ -211,7 +212,7 @@ pub struct Request {
     /// The changes since the read that its write rests on. The write is refused if it would replace one.
     pub watch: RefCell<Option<Watch>>,
     /// The body's reservation in the memory budget for bodies.
-    _reservation: Option<BodyReservation>,
+    reservation: Cell<Option<BodyReservation>>,
 }
 
 /// An early response, decided from the method and target alone.
@@ -451,7 +452,7 @@ impl Head {
             was_sealed: Cell::new(false),
             read_memory: RefCell::default(),
             watch: RefCell::default(),
-            _reservation: None,
+            reservation: Cell::new(None),
         };
 
         if let Err(refusal) = request.read_headers() {
@@ -557,8 +558,8 @@ impl Request {
 
     /// Holds the body's memory reservation for the lifetime of the request.
     #[inline]
-    pub fn with_reservation(mut self, reservation: BodyReservation) -> Self {
-        self._reservation = Some(reservation);
+    pub fn with_reservation(self, reservation: BodyReservation) -> Self {
+        self.reservation.set(Some(reservation));
         self
     }
 
@@ -618,7 +619,7 @@ impl Request {
             was_sealed: Cell::new(false),
             read_memory: RefCell::default(),
             watch: RefCell::default(),
-            _reservation: None,
+            reservation: Cell::new(None),
             ..*self
         }
     }

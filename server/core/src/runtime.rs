@@ -28,6 +28,7 @@ pub mod replica;
 pub mod rollups;
 pub mod row_cache;
 pub mod shared_limit;
+pub mod side;
 pub mod state;
 pub mod subject_keys;
 pub mod tenants;

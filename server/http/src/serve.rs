@@ -1,7 +1,7 @@
 //! The HTTP server: one single-threaded runtime per worker, all listening on the same port (`SO_REUSEPORT`).
 //!
-//! A connection stays on its worker, so requests do not cross threads. Each worker has its own reader, audit buffer and
-//! session caches.
+//! A connection stays on its worker, and only requests that may be long cross threads. Each worker has its own reader,
+//! audit buffer and session caches.
 
 mod multiplexed;
 
@@ -51,7 +51,6 @@ use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
@@ -137,12 +136,18 @@ pub fn bind(address: SocketAddr, workers: usize) -> io::Result<Vec<std::net::Tcp
 /// # Errors
 /// Creating the runtime, registering the socket or opening the state database fails.
 pub fn run(serving: &ServeContext, sockets: Vec<std::net::TcpListener>) -> io::Result<()> {
-    let runtime = Builder::new_current_thread()
-        .thread_stack_size(WORKER_STACK_BYTES)
-        .enable_all()
-        .build_local(LocalOptions::default())?;
-    let worker = Worker::shared(Arc::clone(&serving.app)).map_err(io::Error::other)?;
-    runtime.block_on(accept(serving.clone(), worker, sockets))
+    let (runtime, worker) = Worker::with_runtime(Arc::clone(&serving.app), WORKER_STACK_BYTES)?;
+    let sides = Rc::clone(&worker.sides);
+    sides.allow(WORKER_STACK_BYTES);
+    let served = runtime.block_on(accept(serving.clone(), worker, sockets));
+
+    // The runtimes end side by side, because the blocking work of one may wait for a task of another.
+    let threads = sides.close();
+    drop(runtime);
+    for thread in threads {
+        drop(thread.join());
+    }
+    served
 }
 
 async fn accept(serving: ServeContext, worker: Rc<Worker>, sockets: Vec<std::net::TcpListener>) -> io::Result<()> {
@@ -232,6 +237,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, sockets: Vec<std::net
     let all_ended = async {
         graceful.shutdown().await;
         tasks.wait_idle().await;
+        worker.sides.wait_idle(&serving.app).await;
     };
     drop(tokio::time::timeout(STOP_TIMEOUT, all_ended).await);
     Ok(())

@@ -14,6 +14,7 @@ pub(super) mod rules;
 mod sampling;
 mod sender;
 mod shared_rights;
+mod side;
 mod staleness;
 mod tables;
 mod token_reaper;

@@ -34,6 +34,10 @@ use crate::thread_reader::ThreadReader;
 
 /// Maximum attempts at a write before the caller is asked to retry.
 const ATTEMPTS_MAX: usize = 8;
+/// How long a thread blocks for the lock. A plain write holds it for much less.
+const LOCK_BLOCK_MAX: Duration = Duration::from_micros(500);
+/// The interval at which a task then tries again, while its thread serves other requests.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Encrypted reads and writes over the rows of one tenant.
 pub struct Barrier {
@@ -235,7 +239,7 @@ impl Barrier {
                 return Err(StateError::Sealed.into());
             }
 
-            let (decided, in_flight) = match self.propose(thread, request, intent, &mut decide)? {
+            let (decided, in_flight) = match self.propose(self.lock().await, thread, request, intent, &mut decide)? {
                 Proposal::RotatingRoot(newest) => {
                     self.while_leading(was_applied(newest)).await?;
                     continue;
@@ -271,12 +275,15 @@ impl Barrier {
     /// The synchronous half of a write: everything done under the lock.
     fn propose<T, E: From<StateError>>(
         self: &Arc<Self>,
+        mut pipeline: MutexGuard<'_, Pipeline>,
         thread: &ThreadReader,
         request: Id,
         intent: &dyn Fn() -> Vec<u8>,
         decide: &mut impl FnMut(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<Proposal<T, E>, E> {
-        let Some(mut pipeline) = self.settled_pipeline() else { return Ok(Proposal::Draining) };
+        if !self.settle(&mut pipeline) {
+            return Ok(Proposal::Draining);
+        }
         // A command that follows a new root key in the log must not use an epoch that the old one opens.
         if pipeline.overlay.get(Table::Config, ROTATION).is_some() {
             return Ok(Proposal::RotatingRoot(pipeline.newest_in_flight()));
@@ -345,27 +352,41 @@ impl Barrier {
 
     /// Returns the number of in-flight commands, and the number of rows of `table` that they change.
     pub fn in_flight(&self, table: Table) -> (usize, usize) {
-        let pipeline = self.lock();
+        let pipeline = self.lock_blocking();
         (pipeline.in_flight, pipeline.overlay.count(table))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Pipeline> {
+    /// Locks the pipeline. While another thread decides a long write, this one goes on serving its reads.
+    pub(crate) async fn lock(&self) -> MutexGuard<'_, Pipeline> {
+        if let Some(pipeline) = self.shared.pipeline.try_lock_for(LOCK_BLOCK_MAX) {
+            return pipeline;
+        }
+        loop {
+            // Boxed, so that the timer does not enlarge the future of every write.
+            Box::pin(tokio::time::sleep(LOCK_RETRY_INTERVAL)).await;
+            if let Some(pipeline) = self.shared.pipeline.try_lock() {
+                return pipeline;
+            }
+        }
+    }
+
+    /// Like [`Barrier::lock`], for a caller that cannot await.
+    pub(crate) fn lock_blocking(&self) -> MutexGuard<'_, Pipeline> {
         self.shared.pipeline.lock()
     }
 
-    /// Locks the pipeline. Returns `None` while stale commands, or commands of another term, are still in flight.
-    fn settled_pipeline(&self) -> Option<MutexGuard<'_, Pipeline>> {
-        let mut pipeline = self.lock();
+    /// Resets a stale pipeline. Returns `false` while stale commands, or commands of another term, are still in flight.
+    fn settle(&self, pipeline: &mut Pipeline) -> bool {
         // Another node may have been leader in between.
         let term = self.shared.node.settled_term().unwrap_or_default();
         pipeline.stale |= std::mem::replace(&mut pipeline.term, term) != term;
         if pipeline.stale {
             if pipeline.in_flight > 0 {
-                return None;
+                return false;
             }
             pipeline.reset();
         }
-        Some(pipeline)
+        true
     }
 
     /// Waits for in-flight commands, failing if leadership is lost: they may be blocked on disk space here while a new
@@ -382,7 +403,7 @@ impl Barrier {
     async fn until_drained(&self) {
         let notified = self.shared.drained.notified();
         let draining = {
-            let pipeline = self.lock();
+            let pipeline = self.lock().await;
             pipeline.stale && pipeline.in_flight > 0
         };
         if draining {

@@ -7,6 +7,7 @@ use foldhash::fast::RandomState;
 use keyward_model::{Outcome, StateSum, Table, Timestamp, VersionBlob};
 use keyward_raft::{Submission, SubmitError};
 use keyward_storage::DigestedRow;
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use tokio::sync::SetOnce;
 
@@ -176,12 +177,14 @@ pub(crate) struct InFlight(Option<SubmittedCommand>);
 struct SubmittedCommand {
     barrier: Arc<Barrier>,
     ticket: Submission,
+    /// The result of `ticket`, kept in case the wait for the lock is cancelled.
+    outcome: Option<Result<Outcome, SubmitError>>,
     reservation: Reservation,
 }
 
 impl InFlight {
     pub(crate) fn new(barrier: Arc<Barrier>, ticket: Submission, reservation: Reservation) -> Self {
-        Self(Some(SubmittedCommand { barrier, ticket, reservation }))
+        Self(Some(SubmittedCommand { barrier, ticket, outcome: None, reservation }))
     }
 
     /// Waits for the command to complete.
@@ -203,17 +206,15 @@ impl Drop for InFlight {
 
 impl SubmittedCommand {
     async fn wait(&mut self) -> Result<Outcome, SubmitError> {
-        let outcome = (&mut self.ticket).await;
-        self.end(matches!(outcome, Ok(Outcome::Done)));
-        outcome
+        if self.outcome.is_none() {
+            self.outcome = Some((&mut self.ticket).await);
+        }
+        let done = matches!(self.outcome, Some(Ok(Outcome::Done)));
+        self.end(self.barrier.lock().await, done);
+        self.outcome.take().unwrap_or(Err(SubmitError::Unknown))
     }
 
-    fn end(&mut self, done: bool) {
-        if self.reservation.completion.initialized() {
-            return;
-        }
-
-        let mut pipeline = self.barrier.lock();
+    fn end(&self, mut pipeline: MutexGuard<'_, Pipeline>, done: bool) {
         pipeline.release(&self.reservation);
         pipeline.stale |= !done;
 
@@ -232,6 +233,8 @@ impl SubmittedCommand {
 
 impl Drop for SubmittedCommand {
     fn drop(&mut self) {
-        self.end(false);
+        if !self.reservation.completion.initialized() {
+            self.end(self.barrier.lock_blocking(), false);
+        }
     }
 }

@@ -24,8 +24,8 @@ pub(crate) struct Watches(Vec<Weak<Rows>>);
 
 impl Barrier {
     /// Begins a watch. A read that follows sees every change that the watch lacks.
-    pub fn watch(&self) -> Watch {
-        let mut pipeline = self.lock();
+    pub async fn watch(&self) -> Watch {
+        let mut pipeline = self.lock().await;
         let mut rows = HashSet::new();
         for table in Table::ALL {
             rows.extend(pipeline.overlay.of(table).map(|(key, _)| (table, Arc::clone(key))));

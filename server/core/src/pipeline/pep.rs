@@ -17,6 +17,8 @@
 //! }
 //! ```
 
+mod aside;
+
 mod audit_stop;
 
 pub mod lifecycle;

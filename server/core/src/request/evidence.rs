@@ -13,6 +13,7 @@ use crate::request::dpop_token;
 pub(crate) const DPOP_HEADER: HeaderName = HeaderName::from_static("dpop");
 
 /// The DPoP inputs of a request and their verification result. Absent on most requests.
+#[derive(Clone)]
 pub struct DpopContext {
     pub(crate) method: Method,
     /// The request URL; `None` if its host is not one of this server's names.

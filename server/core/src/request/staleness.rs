@@ -35,6 +35,12 @@ impl Staleness {
         self.is_insufficient.set(false);
     }
 
+    /// Takes over the attempt that another thread has made.
+    pub(super) fn copy_from(&self, other: &Self) {
+        self.basis.set(other.basis.get());
+        self.is_insufficient.set(other.is_insufficient.get());
+    }
+
     /// Whether the state may be out of date.
     pub fn is_possible(&self) -> bool {
         self.basis.get() != Basis::Current

@@ -290,7 +290,7 @@ impl Worker {
         }
     }
 
-    fn default_app(&self) -> &Arc<App> {
+    pub(super) fn default_app(&self) -> &Arc<App> {
         self.app.guest.as_ref().map_or(&self.app, |guest| &guest.default)
     }
 

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,6 +14,7 @@ use keyward_peers::leader_link::LeaderLink;
 use keyward_state::{Committed, Draft, ThreadReader};
 use keyward_storage::Reader;
 use keyward_trace::Span;
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
 use crate::audit::record::{AuditContext, ExtraRecords, tenant_id};
 use crate::audit::recorder::{Receipt, Recorder};
@@ -26,6 +28,7 @@ use crate::runtime::counts::PendingCounts;
 use crate::runtime::denial_observer::DenialObserver;
 use crate::runtime::detached::TaskTracker;
 use crate::runtime::remote::RUNS_MAX;
+use crate::runtime::side::SideWorkers;
 
 /// Records the changes of a write in its draft. It runs again after a conflict.
 pub(crate) type Transaction<'a, T = ()> = dyn FnMut(&mut Draft<'_>) -> Result<T, Refusal> + 'a;
@@ -41,6 +44,8 @@ pub struct Worker {
     pub metrics: Arc<Shard>,
     /// The requests that this thread runs to completion.
     pub tasks: Rc<TaskTracker>,
+    /// The threads to which it passes long requests.
+    pub sides: Rc<SideWorkers>,
     /// Its link to the leader, where that is another node.
     pub leader_link: Rc<LeaderLink>,
     /// A second link for relayed requests, so that their data does not queue in front of other requests.
@@ -72,6 +77,7 @@ impl Worker {
             reader,
             metrics,
             tasks: Rc::default(),
+            sides: Rc::default(),
             leader_link: Rc::default(),
             relay_link: Rc::default(),
             events_link: Rc::default(),
@@ -91,6 +97,18 @@ impl Worker {
         Ok(Rc::new_cyclic(|weak_self| Self { weak_self: Weak::clone(weak_self), ..worker }))
     }
 
+    /// Like [`Worker::shared`], with the runtime on which it serves. `stack_bytes` is for the blocking threads.
+    ///
+    /// # Errors
+    /// The runtime cannot be created, or the state database cannot be opened.
+    pub fn with_runtime(app: Arc<App>, stack_bytes: usize) -> io::Result<(LocalRuntime, Rc<Self>)> {
+        let runtime = Builder::new_current_thread()
+            .thread_stack_size(stack_bytes)
+            .enable_all()
+            .build_local(LocalOptions::default())?;
+        Ok((runtime, Self::shared(app).map_err(io::Error::other)?))
+    }
+
     /// Returns this thread's worker for the tenant of `app`.
     pub(super) fn for_app(&self, app: Arc<App>) -> Rc<Self> {
         Rc::new_cyclic(|weak_self| Self {
@@ -98,6 +116,7 @@ impl Worker {
             app,
             metrics: Arc::clone(&self.metrics),
             tasks: Rc::clone(&self.tasks),
+            sides: Rc::clone(&self.sides),
             leader_link: Rc::clone(&self.leader_link),
             relay_link: Rc::clone(&self.relay_link),
             events_link: Rc::clone(&self.events_link),

@@ -12,7 +12,7 @@ use keyward_core::error::Refusal;
 use keyward_model::{OrderBy as _, Timestamp};
 use keyward_usage::{Controls, OTHERS, Subjects};
 
-use crate::output::{Encoded, Head, off_thread, time};
+use crate::output::{Encoded, Head, time};
 use crate::selection::Selection;
 use crate::walk::Walk;
 use crate::{counted, renames};
@@ -74,9 +74,8 @@ pub(crate) async fn by_principal(selection: &Selection<'_>, containing: &str) ->
         last_read: time(last_read),
     };
 
-    let containing = containing.to_owned();
-    let wanted = sums.into_iter().filter(move |(name, _)| name.to_lowercase().contains(&containing));
-    let rows: Vec<PrincipalReads> = off_thread(move || wanted.map(row).collect()).await?;
+    let wanted = sums.into_iter().filter(|(name, _)| name.to_lowercase().contains(containing));
+    let rows: Vec<PrincipalReads> = wanted.map(row).collect();
     let mut head = Head::new(selection).with_numbers(&coverage);
     head.name_people(rows.iter().map(|row| &row.principal).collect()).await?;
     head.summary.gaps.extend(dropped(others));

@@ -7,7 +7,7 @@ use keyward_secrets::store::SecretStore;
 use keyward_usage::{SecretKey, Subjects};
 
 use crate::counted;
-use crate::output::{Encoded, Head, off_thread, time};
+use crate::output::{Encoded, Head, time};
 use crate::selection::Selection;
 use crate::walk::{State, Walk};
 
@@ -47,7 +47,7 @@ pub(crate) async fn report(selection: &Selection<'_>) -> Result<Encoded, Refusal
         Ok(())
     })
     .await?;
-    off_thread(move || drop(counts)).await?;
+    drop(counts);
 
     let mut head = Head::new(selection).with_times(&coverage).with_skipped_mounts()?;
     let external = selection.mounts.iter().filter(|mount| !mount.is_local() && SecretStore::has_history(mount));

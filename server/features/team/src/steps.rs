@@ -140,7 +140,7 @@ impl<'a> Steps<'a> {
     ) -> Result<(), Refusal> {
         let overtaken = Refusal::OVERTAKEN;
         for _ in 0..ATTEMPTS_MAX {
-            let watch = self.context.worker.app.barrier.watch();
+            let watch = self.context.worker.app.barrier.watch().await;
             let body = body()?;
 
             self.caller.watch = Some(watch);

@@ -19,7 +19,7 @@ pub const CHAIN_BYTES_MAX: usize = 16 << 10;
 pub const CHAIN_LENGTH_MAX: usize = 8;
 
 /// A certificate whose key the client holds, and the unverified rest of the chain that it sent.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ClientCertificate {
     leaf: CertificateDer<'static>,
     intermediates: Vec<CertificateDer<'static>>,

@@ -1,5 +1,5 @@
-//! The lifecycle of a request. It runs on its connection or in its own task, and ends with a response, with a recorded
-//! error, or by being forwarded to another node.
+//! The lifecycle of a request. It runs on its connection, in its own task or on a side worker, and ends with a
+//! response, with a recorded error, or by being forwarded to another node.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -76,6 +76,10 @@ pub enum AttemptOutcome {
 /// [`ForwardReason`]: the request must be forwarded to another node.
 pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<ApiResponse, ForwardReason> {
     let route = Route::find(worker, request);
+    if let Some(elsewhere) = super::aside::start(worker, request, route.endpoint, route.family) {
+        drop(route);
+        return elsewhere.await;
+    }
 
     // The connection's future is dropped when the client disconnects, so only a read is attempted in it.
     let mut unused_route = None;

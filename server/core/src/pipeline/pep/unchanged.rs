@@ -30,7 +30,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<(), Refusal> {
         return Err(Refusal::malformed(format!("`Keyward-Unchanged` takes at most {MEMBERS_MAX} different names")));
     }
 
-    let watch = context.worker.app.barrier.watch();
+    let watch = context.worker.app.barrier.watch().await;
     let caller = Delegate::of(context)?;
     let target = escaped(&request.path);
     let cause = request.id.to_uuid();
