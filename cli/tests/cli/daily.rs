@@ -319,6 +319,34 @@ fn the_previous_release_gets_an_edit_that_it_understands() {
 }
 
 #[test]
+fn a_server_without_the_check_of_projects_gets_the_write_and_the_writer_is_told() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("keyward.env"), "*=secret/shop").unwrap();
+    let run = |server: &Responder, line: &str| {
+        server.run_at(home.path(), &line.split(' ').collect::<Vec<_>>(), "", &[("KEYWARD_TOKEN", "test-token")])
+    };
+
+    let bulk = "POST /v1/bulk";
+    let rejecting = |code: &str| {
+        let problem = json!({"type": format!("urn:keyward:error:{code}"), "title": "No", "status": 400, "code": code});
+        let done = json!({"results": [{"status": "done", "version": 4}]});
+        responder(json!({"keyward_version": "0.22.0"})).once(bulk, 400, problem).on(bulk, 200, done)
+    };
+    for line in ["set A=1", "kv patch secret/shop A=1"] {
+        for server in [responder(json!({"version": "1.20.0"})), rejecting("UNKNOWN_FIELD")] {
+            let server = server.on("PATCH /v1/secret/data/shop", 200, envelope(&json!({"version": 4})));
+            let warning = run(&server, line).expect(0).err;
+            assert!(warning.contains("could not check that `run` still starts"), "{line}: {warning}");
+        }
+    }
+
+    // A server that finds the project invalid does not get the change without it.
+    let server = rejecting("INVALID_FIELD");
+    run(&server, "set A=1").expect(2);
+    assert_eq!(server.count(bulk), 1);
+}
+
+#[test]
 fn the_previous_release_needs_no_force_for_a_rollback() {
     let put = "PUT /v1/secret/data/shop";
     let version = |data: Value, number: u64| envelope(&json!({"data": data, "metadata": {"version": number}}));

@@ -172,14 +172,51 @@ fn a_shared_secret_is_checked_in_every_environment_or_names_the_others() {
     home.write("keyward.env", "@environments=dev test qa preview staging prod\n*=secret/common\n");
     assert!(breaks(&home, "unset -secret=secret/common HOST").contains("in `prod`"));
 
-    let many: Vec<_> = (1..=16).map(|number| format!("e{number}")).collect();
-    home.write("keyward.env", &format!("@environments={} prod\n*=secret/common\n", many.join(" ")));
-    let warning = home.run("set -secret=secret/common PORT=2").expect(0).err;
-    assert!(warning.contains("check that `run` still starts in prod\n"), "{warning}");
+    let declare = |others: usize| {
+        let many: Vec<_> = (1..=others).map(|number| format!("e{number}")).collect();
+        home.write("keyward.env", &format!("@environments={} prod\n*=secret/common\n", many.join(" ")));
+    };
+    declare(20);
+    assert!(breaks(&home, "unset -secret=secret/common HOST").contains("in `prod`"));
+    assert!(!home.run("set -secret=secret/common PORT=2").expect(0).err.contains("could not check"));
+
+    declare(64);
+    assert!(breaks(&home, "set -secret=secret/common PORT=3").contains("check that `run` still starts in prod,"));
+    home.out("set -force=breaks -secret=secret/common PORT=3");
 }
 
 #[test]
-fn a_writer_is_warned_if_the_start_cannot_be_checked() {
+fn a_large_import_is_checked_for_the_secrets_that_the_project_maps() {
+    let home = shop();
+    let mut secrets = json!({"shop": {"A": "a", "B": "b", "URL": "${B}"}});
+    for number in 0..70 {
+        secrets[format!("other{number}")] = json!({"A": "a"});
+    }
+    home.write("dev.json", &secrets.to_string());
+    assert!(breaks(&home, "kv import -overwrite secret/dev dev.json").contains("`@expand=true`"));
+}
+
+#[test]
+fn a_value_that_makes_the_project_too_large_is_refused() {
+    let home = shop();
+    let lines: Vec<_> = (0..50).map(|number| format!("V{number}=secret/dev/shop#A")).collect();
+    home.write("keyward.dev.env", &lines.join("\n"));
+    home.write("large", &"x".repeat(100_000));
+    assert!(breaks(&home, "kv patch secret/dev/shop A=@large").contains("over 4 MiB"));
+}
+
+#[test]
+fn a_caller_who_may_not_write_gets_only_the_denial() {
+    let home = shop();
+    let reader = program(&home, "reader", r#"path "secret/data/*" { capabilities = ["read"] }"#);
+    for verb in ["put", "patch"] {
+        let denial = home.run_as(&reader, &format!("kv {verb} secret/dev/shop A=1 B=2")).expect(2).err;
+        assert!(denial.contains("may not") && !denial.contains("could not check"), "{denial}");
+    }
+}
+
+#[test]
+fn a_writer_is_warned_if_the_project_is_too_faulty_to_be_checked() {
     let home = shop();
     let warns = |line: &str| home.run(line).expect(0).err.contains("could not check that `run` still starts");
     assert!(!warns("set A=1"));

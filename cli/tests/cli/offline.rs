@@ -504,7 +504,7 @@ fn a_person_in_a_tenant_has_one_copy_with_and_without_its_name() {
 }
 
 #[test]
-fn a_write_whose_project_cannot_be_checked_is_refused_only_if_another_try_can_help() {
+fn a_write_whose_project_cannot_be_checked_needs_force() {
     let team = Team::new();
     let behind = |status: u16| {
         let (address, front) = Proxy::start(&team.address, (status, r#"{"errors":["no batches"]}"#));
@@ -518,7 +518,7 @@ fn a_write_whose_project_cannot_be_checked_is_refused_only_if_another_try_can_he
         assert!(refusal.contains("[breaks] could not check"), "{refusal}");
         behind(500).run(&[&write[..2], &["-force=breaks"], &write[2..]].concat()).expect(0);
 
-        let warning = behind(403).run(&write).expect(0).err;
-        assert!(warning.contains("warning: could not check"), "{warning}");
+        let lasting = behind(403).run(&write).expect(1).err;
+        assert!(lasting.contains("[breaks] could not check") && !lasting.contains("try again"), "{lasting}");
     }
 }

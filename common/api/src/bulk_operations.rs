@@ -37,10 +37,10 @@ pub struct BulkRequest<Operation = BulkOperation> {
     /// Changes nothing. Each result has the outcome of its operation, with all findings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// A change after which one of these projects has a new reason not to start is `breaks`. Their number times that of
-    /// the operations is at most 64.
+    /// A change after which one of these projects has a new reason not to start is `breaks`. There are at most 64 pairs
+    /// of a project and an operation on one of its secrets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(test, schema(max_items = 16))]
+    #[cfg_attr(test, schema(max_items = 64))]
     pub projects: Vec<ProjectLines>,
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,

@@ -9,9 +9,11 @@ use serde_with::skip_serializing_none;
 use crate::Hidden;
 
 /// The projects of one request. Each environment counts as one.
-pub const PROJECTS_MAX: usize = 16;
-/// Its projects times its operations, since each pair is one trial start.
-pub const PROJECT_CHECKS_MAX: usize = 64;
+const PROJECTS_MAX: usize = 64;
+/// The pairs of a project and a change of one of its secrets, since each pair is one trial start.
+const PROJECT_CHECKS_MAX: usize = 64;
+/// The secrets of all projects of one request.
+const MAPPED_SECRETS_MAX: usize = 1024;
 /// The secrets of one project, each of which the server opens.
 const PROJECT_SECRETS_MAX: usize = 64;
 /// Its mappings with `*`, each of which takes a whole secret.
@@ -67,9 +69,24 @@ impl ProjectLines {
         self.mappings.iter().filter_map(|mapping| mapping.secret.as_deref()).collect()
     }
 
-    /// Whether a server takes it.
-    pub fn is_within_limits(&self) -> bool {
+    fn is_within_limits(&self) -> bool {
         let stars = self.mappings.iter().filter(|mapping| mapping.key.is_none());
         stars.count() <= PROJECT_STARS_MAX && self.secrets().len() <= PROJECT_SECRETS_MAX
     }
+}
+
+/// Returns true if a server checks these projects in one request. `changed` has the secret of each change, or `None`
+/// for a change that may concern any secret.
+pub fn fit_one_request(projects: &[ProjectLines], changed: &[Option<&str>]) -> bool {
+    if projects.len() > PROJECTS_MAX || !projects.iter().all(ProjectLines::is_within_limits) {
+        return false;
+    }
+
+    let mut checks = 0;
+    let mut all = BTreeSet::new();
+    for mapped in projects.iter().map(ProjectLines::secrets) {
+        checks += changed.iter().filter(|secret| secret.is_none_or(|secret| mapped.contains(secret))).count();
+        all.extend(mapped);
+    }
+    checks <= PROJECT_CHECKS_MAX && all.len() <= MAPPED_SECRETS_MAX
 }

@@ -77,9 +77,10 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<(), Cl
     entries.retain(|entry| !entry.is_unchanged());
     let force = arguments.force.clone().in_preview(arguments.dry_run);
     let names: Vec<_> = entries.iter().map(|entry| entry.secret.name()).collect();
-    let projects = lines::using(session, &names);
+    let mut findings = Vec::new();
+    let projects = lines::using(session, &names, &mut findings);
     let mut warnings = Vec::new();
-    let mut findings = judge(&client, &projects, &mut entries, &mut warnings)?;
+    findings.extend(judge(&client, &projects, &mut entries, &mut warnings)?);
     session.output.warn(warnings);
     if !(arguments.overwrite || arguments.yes) && entries.iter().any(|entry| entry.current.data.is_some()) {
         let finding = Finding::new(HarmKind::Drops, "this would replace secrets that have other values");

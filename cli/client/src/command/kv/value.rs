@@ -102,7 +102,7 @@ fn confirm(
     mut own: Vec<Finding>,
     preview: impl FnOnce(&[ProjectLines], &mut Vec<String>) -> Result<Vec<Finding>, CliError>,
 ) -> Result<(), CliError> {
-    let projects = lines::using(session, &[secret.name()]);
+    let projects = lines::using(session, &[secret.name()], &mut own);
     if projects.is_empty() {
         return force.confirm_with(own, || preview(&[], &mut Vec::new()));
     }

@@ -231,14 +231,15 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     };
 
     // Vault's paths take no project, so a dry run asks whether it will still start. The write finds all other harm.
-    let projects = lines::using(session, &[location.name()]);
+    let mut findings = Vec::new();
+    let projects = lines::using(session, &[location.name()], &mut findings);
     if !projects.is_empty() {
         let mut warnings = Vec::new();
-        let mut findings = findings_of_put(&read, &location, &projects, data.expose(), Some(cas), &mut warnings)?;
+        let found = findings_of_put(&read, &location, &projects, data.expose(), Some(cas), &mut warnings)?;
         session.output.warn(warnings);
-        findings.retain(|finding| finding.kind == HarmKind::Breaks);
-        arguments.force.confirm(findings)?;
+        findings.extend(found.into_iter().filter(|finding| finding.kind == HarmKind::Breaks));
     }
+    arguments.force.confirm(findings)?;
 
     // Check-and-set refuses the rollback if somebody has written since the read above.
     let body = json!({"data": input::redact_in_dry_run(data.expose().clone()), "options": {"cas": cas}});
@@ -265,13 +266,13 @@ fn rollback_key(
     client: &Client,
     (location, key): (&SecretPath, &str),
     version: u64,
-    own: Vec<Finding>,
+    mut own: Vec<Finding>,
     force: &Force,
 ) -> Result<(), CliError> {
     let name = format!("{}#{key}", location.name());
     let uri = Reference { name: location.name(), key: Some(key.to_owned()), ..Reference::default() }.uri();
     let change = BulkRollback { uri: secret::pointer(client, &uri)?.to_string(), version };
-    let projects = lines::using(session, &[location.name()]);
+    let projects = lines::using(session, &[location.name()], &mut own);
     let send = |accepted: &Accepted| {
         let request = BulkRequest { projects: projects.clone(), ..BulkRequest::of([change.clone()]) };
         operation::post(client, BulkRequest { continue_on_error: true, force: accepted.clone(), ..request })

@@ -55,8 +55,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         Vec::new()
     };
     let erase = BulkErase { uri, key: variable.key.clone(), version: arguments.version, dry_run };
-    let projects = lines::using(session, &[secret.name()]);
-    let result = operation::judged(session, variable.findings.clone(), &force, |dry_run, accepted| {
+    let mut own = variable.findings.clone();
+    let projects = lines::using(session, &[secret.name()], &mut own);
+    let result = operation::judged(session, own, &force, |dry_run, accepted| {
         operation::send_accepting(&client, BulkErase { dry_run, ..erase.clone() }, &projects, accepted)
     })?;
     // Other versions may still hold the value, so a destroyed one is no success.

@@ -21,6 +21,7 @@ use super::variable::Variable;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::confirm::Force;
+use crate::shared::project::lines;
 use crate::terminal::input;
 
 /// Sets, generates and removes variables as the server's `edit` does, and reports the results.
@@ -127,9 +128,13 @@ pub(crate) fn write(
         }
         response => response?,
     };
+    let mut warnings: Vec<String> = keyward_api::parse(&response["warnings"]).unwrap_or_default();
+    if lines::maps(session, secret.name()) {
+        warnings.push(lines::NO_CHECK.to_owned());
+    }
     Ok(OperationResult {
         version: response["data"]["version"].as_u64().into(),
-        warnings: keyward_api::parse(&response["warnings"]).unwrap_or_default(),
+        warnings,
         keys: Some(keys),
         ..OperationResult::done()
     })

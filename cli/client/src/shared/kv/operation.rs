@@ -18,6 +18,7 @@ use super::previous;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::shared::confirm::Force;
+use crate::shared::project::lines;
 use crate::shared::secret;
 use crate::terminal::input;
 use crate::terminal::output::Output;
@@ -65,13 +66,24 @@ pub(crate) fn send_accepting(
 
 /// Sends a batch of changes, also to a node of the previous release.
 pub(crate) fn post(client: &Client, mut request: BulkRequest) -> Result<BulkResponse, Error> {
-    let response = client.call(&RUN_BULK.with(&request));
-    if let Err(Error::Refused(refusal)) = &response
-        && previous::reword(&mut request, refusal)?
+    let has_projects = !request.projects.is_empty();
+    let mut response = loop {
+        let sent = client.call(&RUN_BULK.with(&request));
+        if let Err(Error::Refused(refusal)) = &sent
+            && previous::reword(&mut request, refusal)?
+        {
+            continue;
+        }
+        break sent?;
+    };
+
+    if has_projects
+        && request.projects.is_empty()
+        && let Some(first) = response.results.first_mut()
     {
-        return client.call(&RUN_BULK.with(&request));
+        first.warnings.push(lines::NO_CHECK.to_owned());
     }
-    response
+    Ok(response)
 }
 
 /// Makes one change, unless it has harm that `force` does not accept. `request` sends its dry run, or the change itself.
@@ -115,7 +127,7 @@ pub(crate) fn findings_with(
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
-/// With `projects`, a failure that may pass is a finding, and any other one a warning.
+/// With `projects`, a failure that the write would not repeat is a finding, and a server without the check a warning.
 pub(crate) fn preview(
     client: &Client,
     projects: &[ProjectLines],
@@ -131,6 +143,7 @@ pub(crate) fn preview(
         if has_dry_run {
             previews.extend(preview_batch(client, projects, batch, warnings)?);
         } else {
+            note_no_check(projects, warnings);
             previews.extend(batch.iter().map(|_| None));
         }
     }
@@ -156,10 +169,17 @@ fn preview_batch(
             return Ok(previews);
         }
         // A node of the previous release has no check of projects, like Vault.
-        Err(Error::Refused(refusal)) if refusal.is(Code::UNKNOWN_FIELD) => Vec::new(),
+        Err(Error::Refused(refusal)) if refusal.is(Code::UNKNOWN_FIELD) => {
+            note_no_check(projects, warnings);
+            Vec::new()
+        }
         Err(error) if !projects.is_empty() => {
+            // The write would be refused in the same way.
+            if matches!(&error, Error::Refused(refusal) if refusal.is(Code::INVALID_TOKEN)) {
+                return Err(error.into());
+            }
             let may_pass = error.is_transient();
-            let mut previews = vec![unchecked(&CliError::from(error).first_line(), may_pass, warnings)];
+            let mut previews = vec![Some(vec![unchecked(&CliError::from(error).first_line(), may_pass)])];
             previews.resize(count, None);
             return Ok(previews);
         }
@@ -175,27 +195,31 @@ fn preview_batch(
             return Some(findings_in(result));
         }
 
-        // The write itself reports that its version is not the current one.
-        let code = result.code.as_deref().and_then(Code::parse);
-        if projects.is_empty() || code == Some(Code::CAS_MISMATCH) {
+        if projects.is_empty() {
             return None;
         }
-        let may_pass = matches!(code, Some(Code::PROVIDER_UNAVAILABLE | Code::UNAVAILABLE | Code::RATE_LIMITED));
-        unchecked(result.cause().unwrap_or("the dry run has failed"), may_pass, warnings)
+        let may_pass = match result.code.as_deref().and_then(Code::parse) {
+            Some(Code::PROVIDER_UNAVAILABLE | Code::PDP_UNAVAILABLE | Code::UNAVAILABLE | Code::RATE_LIMITED) => true,
+            Some(Code::PAYLOAD_TOO_LARGE | Code::PROVIDER_NOT_SUPPORTED) | None => false,
+            // The write meets the same obstacle, such as a denial or a newer version, and reports it with its advice.
+            Some(_) => return None,
+        };
+        Some(vec![unchecked(result.cause().unwrap_or("the dry run has failed"), may_pass)])
     };
     Ok((0..count).map(of_result).collect())
 }
 
-/// Tells that a dry run has not checked the project. That stops the change only if another try can help.
-fn unchecked(cause: &str, may_pass: bool, warnings: &mut Vec<String>) -> Option<Vec<Finding>> {
-    let text = printable(&format!("could not check that `run` still starts: {cause}"));
-    if may_pass {
-        return Some(vec![Finding::new(HarmKind::Breaks, text).remedy("try again")]);
+/// The finding for a dry run that has not checked the project.
+fn unchecked(cause: &str, may_pass: bool) -> Finding {
+    let finding =
+        Finding::new(HarmKind::Breaks, printable(&format!("could not check that `run` still starts: {cause}")));
+    if may_pass { finding.remedy("try again") } else { finding }
+}
+
+fn note_no_check(projects: &[ProjectLines], warnings: &mut Vec<String>) {
+    if !projects.is_empty() && !warnings.iter().any(|warning| warning == lines::NO_CHECK) {
+        warnings.push(lines::NO_CHECK.to_owned());
     }
-    if !warnings.contains(&text) {
-        warnings.push(text);
-    }
-    None
 }
 
 /// Returns one result for each operation, also for one that is refused.

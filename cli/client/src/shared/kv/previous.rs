@@ -25,7 +25,10 @@ pub(super) fn reword(request: &mut BulkRequest, refusal: &Refusal) -> Result<boo
     if is_reworded {
         request.force = Accepted::NONE;
     }
-    is_reworded |= !std::mem::take(&mut request.projects).is_empty();
+    // A server that knows projects may find them invalid, and must then not get the change without them.
+    if refusal.is(Code::UNKNOWN_FIELD) {
+        is_reworded |= !std::mem::take(&mut request.projects).is_empty();
+    }
     for operation in &mut request.operations {
         let BulkOperation::Edit(edit) = operation else { continue };
         if edit.exact && refusal.is(Code::UNKNOWN_FIELD) {

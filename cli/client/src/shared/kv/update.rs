@@ -133,7 +133,7 @@ pub(crate) fn edit_each(
         return fallback::edit_each(session, client, edits, own, force);
     }
     print_policy(session, edits)?;
-    let projects = projects_of(session, edits);
+    let projects = projects_of(session, edits, &mut own);
     if let [(secret, _)] = edits {
         let result = operation::judged(session, own, force, |is_dry, accepted| {
             send_one(client, edits, &projects, is_dry, accepted)
@@ -208,7 +208,7 @@ pub(crate) fn edit(
     client: &Client,
     secret: &SecretPath,
     change: BulkEdit,
-    own: Vec<Finding>,
+    mut own: Vec<Finding>,
     force: &Force,
 ) -> Result<Option<OperationResult>, CliError> {
     if !client.is_keyward()? {
@@ -216,7 +216,7 @@ pub(crate) fn edit(
     }
     let edits = [(secret.clone(), change)];
     print_policy(session, &edits)?;
-    let projects = projects_of(session, &edits);
+    let projects = projects_of(session, &edits, &mut own);
     operation::judged(session, own, force, |is_dry, accepted| send_one(client, &edits, &projects, is_dry, accepted))
         .map(Some)
 }
@@ -233,11 +233,11 @@ fn print_policy(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Resu
 }
 
 /// The projects that must still start after these edits. A move also changes its source.
-fn projects_of(session: &mut Session, edits: &[(SecretPath, BulkEdit)]) -> Vec<ProjectLines> {
+fn projects_of(session: &mut Session, edits: &[(SecretPath, BulkEdit)], own: &mut Vec<Finding>) -> Vec<ProjectLines> {
     let variables = edits.iter().flat_map(|(_, edit)| edit.variables.values());
     let sources = variables.filter_map(|variable| variable.move_from.as_ref()?.uri.clone());
     let secrets: Vec<_> = edits.iter().map(|(secret, _)| secret.name()).chain(sources).collect();
-    lines::using(session, &secrets)
+    lines::using(session, &secrets, own)
 }
 
 fn send_one(

@@ -5,7 +5,8 @@ use std::path::Path;
 use keyward_agent::run::{Mapping, Project, without_overridden};
 use keyward_api::Hidden;
 use keyward_api::applications::Pattern;
-use keyward_api::projects::{PROJECT_CHECKS_MAX, PROJECTS_MAX, ProjectLines, ProjectMapping};
+use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::projects::{ProjectLines, ProjectMapping, fit_one_request};
 use keyward_model::text::printable;
 
 use super::{Files, find, nearest};
@@ -13,11 +14,16 @@ use crate::session::Session;
 
 /// Stands in a warning for the name of an environment.
 const WHOLE: &str = "this project";
+/// The warning for a server without the check. A refusal would stop every write to it, and no try could help.
+pub(crate) const NO_CHECK: &str =
+    "could not check that `run` still starts: that needs a server of Keyward 0.23 or newer";
 
-/// The project of this folder in the environments that map one of these secrets, without the personal file. It warns
-/// of those that cannot be checked.
-pub(crate) fn using(session: &mut Session, secrets: &[String]) -> Vec<ProjectLines> {
-    if session.output.has_vault_words() || session.global.is_dry_run() {
+/// The project of this folder in the environments that map one of these secrets, without the personal file.
+///
+/// Environments past the server's limits add a finding to `own`. One whose files have an error cannot start now, and
+/// gets only a warning.
+pub(crate) fn using(session: &mut Session, secrets: &[String], own: &mut Vec<Finding>) -> Vec<ProjectLines> {
+    if !has_check(session) {
         return Vec::new();
     }
 
@@ -33,22 +39,34 @@ pub(crate) fn using(session: &mut Session, secrets: &[String]) -> Vec<ProjectLin
         ));
     }
 
-    let room = PROJECTS_MAX.min(PROJECT_CHECKS_MAX / secrets.len().max(1));
+    let changed: Vec<_> = secrets.iter().map(|secret| Some(secret.as_str())).collect();
     let mut sent = Vec::new();
     let mut unchecked = Vec::new();
     for lines in all.unwrap_or_default() {
-        if sent.len() < room && lines.is_within_limits() {
-            sent.push(lines);
-        } else {
-            unchecked.push(lines.environment.unwrap_or_else(|| WHOLE.to_owned()));
+        sent.push(lines);
+        if !fit_one_request(&sent, &changed) {
+            unchecked.extend(sent.pop().map(|lines| lines.environment.unwrap_or_else(|| WHOLE.to_owned())));
         }
     }
 
     if !unchecked.is_empty() {
         let names = printable(&unchecked.join(", "));
-        session.output.hint(&format!("warning: too much is mapped to check that `run` still starts in {names}"));
+        let text = format!("could not check that `run` still starts in {names}, because too much is mapped");
+        own.push(Finding::new(HarmKind::Breaks, text).remedy("change or map fewer secrets at a time"));
     }
     sent
+}
+
+/// Returns true if [`using`] would find an environment that maps this secret.
+pub(crate) fn maps(session: &Session, secret: String) -> bool {
+    has_check(session)
+        && nearest()
+            .and_then(|files| in_files(session, files, &[secret], &mut Vec::new()))
+            .is_some_and(|projects| !projects.is_empty())
+}
+
+fn has_check(session: &Session) -> bool {
+    !session.output.has_vault_words() && !session.global.is_dry_run()
 }
 
 /// `None` if the common files have an error. The other environments that have one are added to `faulty`.

@@ -5,7 +5,7 @@ pub(super) mod preview;
 
 use keyward_api::bulk_operations::{BulkCopy, BulkMove, BulkOperation, BulkRequest, BulkSet};
 use keyward_api::outcome::Accepted;
-use keyward_api::projects::{PROJECT_CHECKS_MAX, PROJECTS_MAX, ProjectLines};
+use keyward_api::projects::{ProjectLines, fit_one_request};
 use keyward_api::rotations::StartRequest;
 use keyward_api::variables::BulkErase;
 use keyward_api::{Null, Nullable, SecretJson};
@@ -21,7 +21,7 @@ use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Object, Raw};
 use serde::de::IgnoredAny;
 
-use self::edit::{Edit, SecretName};
+use self::edit::{Edit, SecretName, Verb};
 use self::preview::Preview;
 
 /// Maximum operations per request.
@@ -131,13 +131,6 @@ impl Batch {
             return Err(invalid(MESSAGE));
         }
 
-        if projects.len() > PROJECTS_MAX || !projects.iter().all(ProjectLines::is_within_limits) {
-            return Err(invalid("there are at most 16 `projects`, each with 64 secrets and 16 mappings without a key"));
-        }
-        if projects.len() * unread.len() > PROJECT_CHECKS_MAX {
-            return Err(invalid("the number of `projects` times that of the operations is at most 64"));
-        }
-
         let list: Vec<_> = body.and_then(|body| body.get("operations")).into_iter().flat_map(Raw::elements).collect();
         if list.len() != unread.len() || list.iter().any(|item| item.kind() != Kind::Object) {
             return Err(invalid(MESSAGE));
@@ -154,6 +147,14 @@ impl Batch {
 
         if let Some(first) = errors.first() {
             return Err(Refusal::Items(first.problem, errors));
+        }
+
+        let changed: Vec<_> = operations.iter().map(Operation::only_secret).collect();
+        if !fit_one_request(&projects, &changed) {
+            return Err(invalid(
+                "there are at most 64 `projects`, with 1024 secrets in all, and 64 pairs of a project and an operation \
+                 on one of its secrets; each has at most 64 secrets and 16 mappings without a key",
+            ));
         }
 
         let supplied = operations.iter().filter_map(Operation::edit).map(Edit::supplied_values);
@@ -227,6 +228,17 @@ impl Operation {
     /// Its parameters, if it is an `edit`.
     pub(super) fn edit(&self) -> Option<&Edit> {
         if let Self::Edit(edit) = self { Some(edit) } else { None }
+    }
+
+    /// The path of the one secret that it changes, if the request gives it in the form that a project uses.
+    fn only_secret(&self) -> Option<&str> {
+        let changes_source = |verb: &Verb| matches!(verb, Verb::Move(source) if !source.is_same_secret);
+        let secret = match self {
+            Self::Edit(edit) if !edit.variables.values().any(|variable| changes_source(&variable.verb)) => &edit.secret,
+            Self::Preview(preview) => &preview.secret,
+            _ => return None,
+        };
+        secret.uri.is_none().then_some(secret.path.as_str())
     }
 
     fn read(item: Raw<'_>) -> Result<Self, Refusal> {

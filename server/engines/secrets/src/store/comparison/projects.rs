@@ -12,7 +12,7 @@ use std::sync::Arc;
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::projects::ProjectLines;
 use keyward_core::authorization::secret::{Authorization, Authorizer, Read, Reason, VersionSelector};
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_dotenv::project::{ByName, Composition, FAULTS_MAX, Fault, Selection, Text, Variables};
 use keyward_kv::keys::members;
 use keyward_model::text::printable;
@@ -24,7 +24,6 @@ use crate::store::{ReadNames, SecretStore, canonical, rows};
 
 /// The values that are examined for one start. Linux allows a program half of this.
 const PROJECT_BYTES_MAX: usize = 4 << 20;
-const TOO_LARGE: &str = "its values are too large";
 
 /// The projects of one request, with the secrets that they map.
 pub struct Projects {
@@ -33,9 +32,18 @@ pub struct Projects {
     before: BTreeMap<String, ByName>,
     /// The keys that the request's changes lead to.
     after: RefCell<BTreeMap<String, ByName>>,
-    /// The secrets that were not opened, because the earlier ones were too large.
-    unopened: BTreeSet<String>,
+    /// The secrets that the caller may know, but that were not opened.
+    unopened: BTreeMap<String, Obstacle>,
     warnings: RefCell<BTreeSet<String>>,
+}
+
+/// The reason why a secret was not opened.
+#[derive(Clone, Copy)]
+enum Obstacle {
+    /// The earlier ones were too large.
+    Size,
+    /// Its store has not answered.
+    Outage,
 }
 
 struct Project {
@@ -65,15 +73,21 @@ impl Projects {
             all,
             before: BTreeMap::new(),
             after: RefCell::default(),
-            unopened: BTreeSet::new(),
+            unopened: BTreeMap::new(),
             warnings: RefCell::default(),
         };
         let mut bytes = 0;
         for secret in lines.iter().flat_map(ProjectLines::secrets).collect::<BTreeSet<_>>() {
             let known = if bytes < PROJECT_BYTES_MAX {
-                Box::pin(known_keys(caller, secret)).await?
+                match Box::pin(known_keys(caller, secret)).await {
+                    Err(refusal) if refusal.problem() == Problem::PROVIDER_UNAVAILABLE => {
+                        projects.unopened.insert(secret.to_owned(), Obstacle::Outage);
+                        None
+                    }
+                    known => known?,
+                }
             } else {
-                projects.unopened.insert(secret.to_owned());
+                projects.unopened.insert(secret.to_owned(), Obstacle::Size);
                 None
             };
             let keys = known.unwrap_or_else(|| projects.assumed_keys(secret));
@@ -83,14 +97,13 @@ impl Projects {
         Ok(Some(Rc::new(projects)))
     }
 
-    /// One sentence for each project that the changes so far concern, and whose start could not be checked.
+    /// One sentence for each project that the changes so far concern, and that was too far from starting to be checked.
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.borrow().iter().cloned().collect()
     }
 
     fn note_unchecked(&self, project: &Project, why: &str) {
-        let text = format!("could not check that `run` still starts{}, because {why}", project.place());
-        self.warnings.borrow_mut().insert(printable(&text));
+        self.warnings.borrow_mut().insert(project.unchecked(why));
     }
 
     /// The keys of a secret that cannot be seen: those that are mapped by name, and those of a role's account.
@@ -157,6 +170,26 @@ impl Project {
         self.lines.environment.as_deref().map(|name| format!(" in {}", one(name))).unwrap_or_default()
     }
 
+    fn unchecked(&self, why: &str) -> String {
+        printable(&format!("could not check that `run` still starts{}, because {why}", self.place()))
+    }
+
+    /// The finding for a start that may work now, and whose fate is unknown.
+    fn unknown(&self, obstacle: Obstacle) -> Finding {
+        let (why, remedy) = match obstacle {
+            Obstacle::Size => {
+                ("the mapped secrets are over 4 MiB", "keep large values in secrets that it does not map")
+            }
+            Obstacle::Outage => ("the store of one of its secrets has not answered", "try again"),
+        };
+        Finding::new(HarmKind::Breaks, self.unchecked(why)).remedy(remedy)
+    }
+
+    fn too_large(&self) -> Finding {
+        let text = format!("`keyward run` would not start{}, because its values would be over 4 MiB", self.place());
+        Finding::new(HarmKind::Breaks, printable(&text)).remedy("map the large ones with `file:`")
+    }
+
     /// The finding names no secret, so that all changes of a batch that share the blame give the same one.
     fn finding(&self, fault: &Fault) -> Finding {
         let place = self.place();
@@ -181,11 +214,13 @@ impl Comparison<'_> {
         let changed = projects.after.borrow();
 
         let mut starts = Vec::new();
+        let mut of_projects = Vec::new();
         for project in projects.all.iter().filter(|project| project.lines.secrets().contains(self.path.as_str())) {
             let before =
                 project.start(&|path| if path == self.path { Some(&old) } else { projects.before.get(path) }, None);
+            // These two cannot start now, so a refusal would only hinder their repair.
             let Some(before) = before else {
-                projects.note_unchecked(project, TOO_LARGE);
+                projects.note_unchecked(project, "its values are already too large");
                 continue;
             };
             if before.faults.len() >= FAULTS_MAX {
@@ -194,9 +229,11 @@ impl Comparison<'_> {
             }
 
             let after = project.start(&|path| changed.get(path).or_else(|| projects.before.get(path)), Some(&before));
-            let is_unopened = |secret: &str| secret != self.path && projects.unopened.contains(secret);
-            if after.is_none() || project.lines.secrets().into_iter().any(is_unopened) {
-                projects.note_unchecked(project, TOO_LARGE);
+            let mut others = project.lines.secrets().into_iter().filter(|secret| *secret != self.path);
+            if after.is_none() {
+                of_projects.push(project.too_large());
+            } else if let Some(obstacle) = others.find_map(|secret| projects.unopened.get(secret)) {
+                of_projects.push(project.unknown(*obstacle));
             }
             starts.extend(after.map(|after| (project, before, after)));
         }
@@ -221,6 +258,7 @@ impl Comparison<'_> {
                 }
             }
         }
+        findings.extend(of_projects);
         findings
     }
 
@@ -248,7 +286,10 @@ impl Comparison<'_> {
     }
 }
 
-/// The keys of a KV secret. `None` if it is none, if the caller may not list them, or if its store does not answer.
+/// The keys of a KV secret. `None` if it is none, or if the caller may not list them.
+///
+/// # Errors
+/// The caller's rights cannot be read, or the secret's store does not answer.
 async fn known_keys(caller: Authorizer<'_>, secret: &str) -> Result<Option<ByName>, Refusal> {
     // Policies see the path as it is, and an external store might read it as another one.
     let is_plain = |path: &str| canonical(path).is_ok() && !path.split('/').any(|part| matches!(part, "" | "." | ".."));
@@ -259,19 +300,24 @@ async fn known_keys(caller: Authorizer<'_>, secret: &str) -> Result<Option<ByNam
 
     let read = || caller.try_authorize_detail(&mount, path, Read::new(VersionSelector::Current, Reason::Copy));
     if let Some(read) = caller.consult(read).await? {
-        return Ok(Box::pin(keys_in(&read, true)).await);
+        return Box::pin(keys_in(&read, true)).await;
     }
     let list = || caller.try_authorize_detail(&mount, path, ReadNames::of(caller, secret)?);
     match caller.consult(list).await? {
-        Some(list) => Ok(Box::pin(keys_in(&list, false)).await),
+        Some(list) => Box::pin(keys_in(&list, false)).await,
         None => Ok(None),
     }
 }
 
-async fn keys_in<O>(secret: &Authorization<'_, O>, may_read: bool) -> Option<ByName> {
-    let state = State::load(secret).await.ok()?;
+async fn keys_in<O>(secret: &Authorization<'_, O>, may_read: bool) -> Result<Option<ByName>, Refusal> {
+    let state = match State::load(secret).await {
+        Ok(state) => state,
+        Err(refusal) if refusal.problem() == Problem::PROVIDER_UNAVAILABLE => return Err(refusal),
+        // `run` cannot read it either.
+        Err(_) => return Ok(None),
+    };
     let is_shown = state.is_known && rows::is_disclosed(&state.record.attributes);
-    is_shown.then(|| texts(&state.served().map(members).unwrap_or_default(), |_| may_read))
+    Ok(is_shown.then(|| texts(&state.served().map(members).unwrap_or_default(), |_| may_read)))
 }
 
 fn texts(keys: &Members<'_>, is_known: impl Fn(&str) -> bool) -> ByName {
