@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use keyward_api::bulk::{BulkResponse, OperationResult};
 use keyward_api::bulk_operations::{BulkDelete, BulkOperation, BulkPreview, BulkRequest, BulkUndelete};
+use keyward_api::error::Code;
 use keyward_api::outcome::Accepted;
 use keyward_api::routes::bulk::RUN_BULK;
 use keyward_api::variables::{
@@ -150,5 +151,27 @@ async fn send_batch(context: &Context, mut request: BulkRequest) -> Result<BulkR
     request.purpose = context.given("purpose");
     let mut call = Call::exact(&RUN_BULK, [], &request)?;
     call.changes = changes;
-    context.decode::<BulkResponse>(with_ticket(context, call)?).await
+    context.decode::<BulkResponse>(with_ticket(context, call)?).await.map_err(explain_unknown_field)
+}
+
+/// A batch is made of this release's own types, so only a leader of an earlier release can lack one of its fields.
+fn explain_unknown_field(failure: Failure) -> Failure {
+    if !failure.is(Code::UNKNOWN_FIELD) {
+        return failure;
+    }
+    Failure::conflict("The cluster's leader still runs an earlier release, which cannot do this. Nothing was changed.")
+        .with_hint("Finish the upgrade of all nodes. Until then, use the command line.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_that_the_leader_lacks_asks_for_the_end_of_the_upgrade() {
+        let explained =
+            |code: Code| explain_unknown_field(Failure { code: code.to_string(), ..Failure::invalid("No") });
+        assert!(explained(Code::UNKNOWN_FIELD).hint.starts_with("Finish the upgrade"));
+        assert_eq!(explained(Code::INVALID_FIELD).message, "No");
+    }
 }
