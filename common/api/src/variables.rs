@@ -276,7 +276,7 @@ pub struct VariableChange {
     /// Whether it took back an earlier change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// Whether it made an earlier version current again.
+    /// The change made an earlier version current again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
 }

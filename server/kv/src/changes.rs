@@ -46,7 +46,7 @@ pub struct VariableChange {
     pub by: Option<Arc<Attribution>>,
     /// The kind of command.
     pub cause: Cause,
-    /// Whether an earlier version became current again.
+    /// The change made an earlier version current again.
     pub is_rollback: bool,
     /// If false, the values were not compared: the variable changed then or earlier.
     pub is_exact: bool,

@@ -64,7 +64,7 @@ impl Destroyed {
         own.or_else(|| self.removal(mount, Scope::Mount))
     }
 
-    /// Whether a version of this secret was destroyed that was written after `record`.
+    /// Returns true if a destroyed version of this secret was written after `record`.
     pub(in crate::store) fn has_version_after(&self, record: &SecretRecord) -> bool {
         let mut versions = self.0.get(&record.id).into_iter().flatten().flat_map(|entry| &entry.versions);
         versions.any(|version| version.number > record.newest)

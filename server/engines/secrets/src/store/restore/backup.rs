@@ -29,7 +29,7 @@ pub struct BackupMount<'a> {
     pub removed: Option<&'a RemovedRows>,
     /// The destructions since it was made.
     pub destroyed: &'a Destroyed,
-    /// Whether a value that was destroyed since is left out.
+    /// The restore leaves out a value that was destroyed since.
     pub skips_destroyed: bool,
 }
 
