@@ -1,11 +1,13 @@
 """The objects that format 19 adds to those of format18.py."""
 
-from features import Sample
+from features import FOLDER, Sample
+from format17 import edit
 
 
 def fill(s: Sample) -> None:
     team(s)
     offline(s)
+    rolled_back_variable(s)
 
 
 def team(s: Sample) -> None:
@@ -27,3 +29,11 @@ def offline(s: Sample) -> None:
     s.post("sys/offline", {"starts": {"count": 2, "last": "2027-01-02T03:04:05Z"}}, token)
     s.check("sys/access/entries?who=offline")
     s.check("sys/directory/access?name=offline", without="gaps")
+
+
+def rolled_back_variable(s: Sample) -> None:
+    """Only the stored cause tells the rollback of one variable from an edit."""
+    for host in "ab":
+        edit(s, "returned", HOST={"value": host})
+    s.post("bulk", {"operations": [{"op": "rollback", "uri": FOLDER + "returned#HOST", "version": 1}]})
+    s.check("bulk", {"operations": [{"op": "history", "uri": FOLDER + "returned"}]})

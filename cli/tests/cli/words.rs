@@ -47,6 +47,20 @@ fn a_history_names_the_rollback_of_a_whole_secret() {
 }
 
 #[test]
+fn a_history_names_the_rollback_of_one_variable() {
+    let team = Home::new();
+    team.out("set -secret=secret/dev/shop PORT=1");
+    team.out("set -secret=secret/dev/shop PORT=2 HOST=a");
+    team.out("kv rollback -version=1 secret/dev/shop#PORT");
+    team.out("set -secret=secret/dev/shop PORT=2");
+
+    let history = team.out("history secret/dev/shop#PORT");
+    let changes = rows(&history);
+    assert_eq!(changes.iter().map(|row| row[1]).collect::<Vec<_>>(), ["set", "rollback", "set", "set"], "{history}");
+    assert_eq!(changes[1][4], "root", "{history}");
+}
+
+#[test]
 fn rights_have_the_level_that_was_given_and_no_id() {
     let team = Home::new();
     team.out("set -secret=secret/dev/shop PORT=1");
@@ -82,4 +96,19 @@ fn the_audit_has_one_line_for_a_command() {
     assert_eq!(commands.len(), 3, "{commands:#?}");
     assert!(commands[1].contains("read, write") && commands.iter().all(|it| it.ends_with("success")), "{commands:#?}");
     assert!(lines(" -all").len() > commands.len());
+}
+
+#[test]
+fn the_audit_has_one_line_for_a_denied_command() {
+    let team = Home::new();
+    team.out("set -secret=secret/dev/shop PORT=1");
+    team.write("reader.hcl", r#"path "secret/*" { capabilities = ["read", "list"] }"#);
+    team.out("policy write reader reader.hcl");
+    let token = team.out("token create -policy=reader -field=token");
+    team.run_as(token.trim(), "destroy -force=erases secret/dev/shop#PORT").expect(2);
+
+    let search = || Some(team.out("audit search -secret=secret/dev/shop")).filter(|table| table.contains("denied"));
+    let (table, _) = suite::wait_for("the denial", Duration::from_secs(30), search);
+    let commands = rows(&table);
+    assert!(commands.len() == 2 && commands[0].contains(&"write") && commands[1].contains(&"destroy"), "{table}");
 }

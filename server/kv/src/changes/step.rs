@@ -28,6 +28,8 @@ pub enum Cause {
     Promotion,
     /// An edit that only takes back earlier changes. Format 18 has added it.
     Undo,
+    /// An edit that only gives variables their values of earlier versions. Format 19 has added it.
+    Rollback,
 }
 
 /// One move of `current`.
@@ -90,6 +92,7 @@ impl Cause {
             Self::Rotation => "rotation",
             Self::Promotion => "promotion",
             Self::Undo => "undo",
+            Self::Rollback => "rollback",
         }
     }
 }
@@ -167,7 +170,7 @@ impl Step {
             at,
             by: self.by.clone(),
             cause,
-            is_rollback: version < self.from,
+            is_rollback: version < self.from || (is_exact && cause == Cause::Rollback),
             is_exact,
         }
     }

@@ -262,8 +262,8 @@ fn standing_idle_writes(steps: &[Step]) -> BTreeMap<(u64, u64), Vec<String>> {
         match step.cause {
             Cause::Undo => undos += 1,
             Cause::Rotation | Cause::Promotion => {}
-            Cause::Write | Cause::Patch | Cause::Edit if undos > 0 => undos -= 1,
-            Cause::Write | Cause::Patch | Cause::Edit => {
+            Cause::Write | Cause::Patch | Cause::Edit | Cause::Rollback if undos > 0 => undos -= 1,
+            Cause::Write | Cause::Patch | Cause::Edit | Cause::Rollback => {
                 idle.insert((step.from, step.version), step.entries.iter().map(|it| it.name.to_string()).collect());
             }
         }

@@ -115,6 +115,38 @@ fn the_newest_format_waits_for_every_member_and_for_an_operator() {
 }
 
 #[test]
+fn the_rollback_of_a_variable_is_logged_only_in_the_newest_format() {
+    on_a_node(async |worker, _| {
+        let run = async |operation: &Value| {
+            let mut response = as_root(worker, "POST", "bulk", json!({ "operations": [operation] })).await;
+            assert_eq!(response["results"][0]["status"], "done", "{response}");
+            response["results"][0].take()
+        };
+        let uri = "keyward+kv2://secret/app";
+        let set = json!({ "op": "edit", "uri": uri, "variables": { "PORT": { "value": "2", "overwrite": true } } });
+        let copy = json!({ "PORT": { "copy": { "version": 1 }, "overwrite": true } });
+        let rollbacks = [
+            json!({ "op": "rollback", "uri": format!("{uri}#PORT"), "version": 1 }),
+            json!({ "op": "edit", "uri": uri, "variables": copy }),
+        ];
+        as_root(worker, "POST", "secret/data/app", json!({ "data": { "PORT": "1" } })).await;
+
+        for is_newest in [true, false] {
+            if !is_newest {
+                use_previous_format(worker).await;
+            }
+            for rollback in &rollbacks {
+                run(&set).await;
+                run(rollback).await;
+                let found = run(&json!({ "op": "history", "uri": uri })).await;
+                assert_eq!(found["history"][0]["rollback"].as_bool(), is_newest.then_some(true), "{found}");
+                assert!(found["history"][1]["rollback"].is_null(), "{found}");
+            }
+        }
+    });
+}
+
+#[test]
 fn a_node_must_know_the_format_in_use() {
     on_a_node(async |worker, _| {
         use_previous_format(worker).await;

@@ -87,8 +87,10 @@ pub enum KeySource {
     Given,
     /// The server has generated it.
     Generated,
-    /// It is from another key or version of the same secret.
+    /// It is from the same secret, such as from another key.
     Stored,
+    /// It is the value of the same key in a version that the caller has named.
+    RolledBack,
     /// It is the state of that key before the change that an undo takes back.
     Undone,
     /// It is from another secret.

@@ -340,7 +340,7 @@ fn classification<O>(secret: &Authorization<'_, O>) -> Result<u8, Refusal> {
 
 /// Whether the value comes from a stored variable.
 fn is_taken(edit: &KeyEdit) -> bool {
-    matches!(edit.source, KeySource::Stored | KeySource::Undone | KeySource::Copied)
+    matches!(edit.source, KeySource::Stored | KeySource::RolledBack | KeySource::Undone | KeySource::Copied)
 }
 
 fn exists_already(names: &[String]) -> Refusal {

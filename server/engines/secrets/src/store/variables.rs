@@ -13,6 +13,7 @@ use keyward_core::authorization::secret::{
     Authorization, Change, KeyEdit, KeySource, Read, ReadMetadata, Reason, VersionSelector,
 };
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
 use keyward_kv::changes::{Cause, Comparison, Replaced, Step, Undos, VariableChange};
 use keyward_kv::keys::{each_member, members};
 use keyward_kv::{Attribution, Resolution, SecretRecord, Selector, Version};
@@ -125,6 +126,8 @@ impl Served {
     ) -> Result<(), Refusal> {
         let edit = Edit::of(change.operation());
         let cause = match &edit {
+            // A node of the previous release could not decode the log.
+            Some(edit) if edit.cause == Cause::Rollback && formats::is_previous(draft)? => Cause::Edit,
             Some(edit) => edit.cause,
             None if matches!(change.operation(), Change::Lifecycle(_)) => Cause::Promotion,
             None => Cause::Write,
@@ -188,7 +191,14 @@ impl Edit {
         let is_known =
             |key: &KeyEdit| key.value.is_some() && matches!(key.source, KeySource::Given | KeySource::Copied);
         let known = keys.iter().filter(|(_, key)| is_known(key)).map(|(name, _)| name.clone()).collect();
-        let cause = if keys.values().all(|key| key.source == KeySource::Undone) { Cause::Undo } else { Cause::Edit };
+        let are_all = |source: KeySource| keys.values().all(|key| key.source == source);
+        let cause = if are_all(KeySource::Undone) {
+            Cause::Undo
+        } else if are_all(KeySource::RolledBack) {
+            Cause::Rollback
+        } else {
+            Cause::Edit
+        };
         Self { cause, names: keys.keys().cloned().collect(), known }
     }
 

@@ -211,7 +211,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
                     found => found?,
                 };
                 arrivals.insert(key.clone(), Arrival { source: None, key: key.clone(), needs });
-                (EventKind::VersionCreated, uri, Change::set_key(key.clone(), value, KeySource::Stored, None))
+                (EventKind::VersionCreated, uri, Change::set_key(key.clone(), value, KeySource::RolledBack, None))
             }
             Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
             Operation::Delete { uri, versions: Some(versions) } => {

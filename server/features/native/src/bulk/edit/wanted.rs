@@ -111,7 +111,11 @@ impl<'s, 'a> Search<'s, 'a> {
             let budget = self.budget;
             budget.lend(async { budget.charge(count * value.expose().len()) }).await?;
 
-            let source = if from.is_same_secret { KeySource::Stored } else { KeySource::Copied };
+            let source = match from.version {
+                _ if !from.is_same_secret => KeySource::Copied,
+                VersionSelector::Number(_) if from.key == *name => KeySource::RolledBack,
+                _ => KeySource::Stored,
+            };
             self.add(name, KeyEdit { value: Some(value), source }, existing)?;
         }
         Ok(())
