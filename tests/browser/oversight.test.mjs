@@ -152,6 +152,7 @@ it('shows a failing hook on the rotation and on Today, and keeps the old value',
   await admin.open(`rotation?id=${id}`);
   await admin.reloadUntil(async () => /applying the new credential: .*503/i.test(await admin.text()));
   assert.equal(await admin.button('Promote').count(), 0);
+  await admin.shows(/Next attempt: (just now|in )/);
   await admin.inspect('hook-fails');
   await admin.open('today');
   await admin.shows(/retrying\s+secret\/unapplied\s+.*503/);

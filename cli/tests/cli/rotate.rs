@@ -45,7 +45,9 @@ fn the_guide_example_and_the_other_steps_work_on_a_development_server() {
     for (line, shown) in commands {
         assert_eq!(without_seconds(&run(line).expect(0).out), without_seconds(shown), "{line}");
     }
-    assert_eq!(read("").len(), 40);
+    // Another instance fetches the new value, so the first may still have the old one.
+    let other = run("write -field=token auth/approle/login role_id=id").expect(0).out;
+    assert_eq!(run_as(&other, "kv get -field=key SECRET", "").expect(0).out.len(), 40);
     assert!(run("kv metadata get SECRET").expect(0).out.contains("7          web        1"));
 
     let early = run("rotate complete SECRET").expect(2).err;
@@ -84,6 +86,12 @@ fn the_guide_example_and_the_other_steps_work_on_a_development_server() {
     run("kv put secret/unread key=never-read").expect(0);
     run("rotate start secret/unread -generate -promote").expect(0);
     assert_eq!(run("rotate complete secret/unread").expect(0).out, "version 1 is retired; version 2 is current\n");
+
+    // Neither does one whose only reader has fetched the new value.
+    run_as(&web, "kv get secret/unread", "").expect(0);
+    run("rotate start secret/unread -generate -promote").expect(0);
+    run_as(&web, "kv get secret/unread", "").expect(0);
+    assert_eq!(run("rotate complete secret/unread").expect(0).out, "version 2 is retired; version 3 is current\n");
 }
 
 #[test]

@@ -22,8 +22,8 @@ use crate::{Hidden, SecretData};
 
 /// Stands in a request path in place of an id, for the newest rotation of a secret.
 pub const LATEST: &str = "latest";
-/// An older read is awaited only if it is that of a machine.
-const RECENT_S: u64 = 600;
+/// A subject uses a version for this many seconds after it has read it.
+pub const READ_IS_USE_S: i64 = 600;
 
 /// A given value.
 #[derive(Debug, Serialize, Deserialize)]
@@ -478,7 +478,10 @@ impl fmt::Display for UsedCopy {
                     "{users} may still have the old value of {variable}, so restart what has not fetched the new one"
                 )?;
                 match &self.waits_until {
-                    Some(time) => write!(f, "; after {time}, only programs that report their cache are waited for"),
+                    Some(time) => {
+                        let time = crate::wording::time(time);
+                        write!(f, "; after {time}, only programs that report their cache are waited for")
+                    }
                     None => f.write_str("; a machine that no longer runs must be removed"),
                 }
             }
@@ -489,7 +492,12 @@ impl fmt::Display for UsedCopy {
 impl Usage {
     /// Whether no client of this server uses the old version, so that a caller may complete the rotation.
     pub fn is_unused(&self) -> bool {
-        !self.has_users() && self.incomplete.is_empty()
+        self.readers.iter().all(|reader| reader.left) && !self.has_other_users() && self.incomplete.is_empty()
+    }
+
+    /// True if a caller must wait for a read that stops counting as a use within ten minutes.
+    pub fn has_recent_reader(&self) -> bool {
+        self.readers.iter().any(|reader| reader.is_recent() && !reader.left)
     }
 
     /// True if no program can have the old version, so that a caller may complete the rotation during its overlap.
@@ -525,14 +533,14 @@ impl Usage {
             let subject = short_name(&reader.subject);
             let last = ago(reader.seconds_ago);
             let from = reader.version.unwrap_or(from);
-            lines.push(if reader.moved {
+            lines.push(if reader.moved || reader.left {
                 format!("moved to {new}: {subject} (last read of version {from} {last})")
             } else if reader.fetched {
                 format!("fetched {new}: {subject} (last read of version {from} {last}; its copies are unseen)")
-            } else if reader.seconds_ago > RECENT_S {
-                format!("still on version {from}: {subject} (last read {last}); restart that machine, or remove it")
-            } else {
+            } else if reader.is_recent() {
                 format!("still on version {from}: {subject} (last read {last})")
+            } else {
+                format!("still on version {from}: {subject} (last read {last}); restart that machine, or remove it")
             });
         }
 
@@ -563,9 +571,13 @@ impl Usage {
         uncounted.chain(copies).collect()
     }
 
-    /// Whether the rotation waits for anybody.
+    /// True if the server waits for anybody before it completes the rotation by itself.
     pub fn has_users(&self) -> bool {
-        !self.readers.is_empty() || !self.holders.is_empty() || self.connections > 0 || !self.copies.is_empty()
+        !self.readers.is_empty() || self.has_other_users()
+    }
+
+    fn has_other_users(&self) -> bool {
+        !self.holders.is_empty() || self.connections > 0 || !self.copies.is_empty()
     }
 }
 
@@ -590,6 +602,16 @@ pub struct Reader {
     /// Whether its clients also report that they have the new version.
     #[serde(default)]
     pub moved: bool,
+    /// True if each of its tokens that read the old version in the last ten minutes has read the new one since. A caller
+    /// may then complete the rotation without a wait for this reader.
+    #[serde(default)]
+    pub left: bool,
+}
+
+impl Reader {
+    const fn is_recent(&self) -> bool {
+        self.seconds_ago <= READ_IS_USE_S.unsigned_abs()
+    }
 }
 
 /// A page of rotations. It may be short or empty although another follows.

@@ -21,10 +21,8 @@ use crate::target::{Right, kv};
 use crate::usage;
 
 const WAIT: &str = "wait, or use `force` with a reason";
-const WAIT_AFTER_READ: &str =
-    "a read counts as a use for 10 minutes, so wait that long after the last one, or use `force` with a reason";
-/// The time for which a read of the old value counts as a use.
-const READ_COUNTS_S: u64 = 600;
+const WAIT_AFTER_READ: &str = "a read counts as a use for 10 minutes, or until the same token fetches the new value, so \
+                               wait, or use `force` with a reason";
 
 /// The terms of a step. Those that its route does not take have their defaults.
 #[derive(Debug, Default)]
@@ -189,7 +187,7 @@ async fn completion(scope: &Scope<'_>, rotation: &Rotation, accepted: &Accepted)
     }
     if let Some(found) = found.filter(|_| !is_unused) {
         let users = users.filter(|_| found.has_users());
-        let is_read = users.is_some() && found.readers.iter().any(|reader| reader.seconds_ago <= READ_COUNTS_S);
+        let is_read = users.is_some() && found.has_recent_reader();
         let wait = if is_read { WAIT_AFTER_READ } else { WAIT };
         let remedy = format!("{}; {wait}", users.as_deref().unwrap_or("see the status"));
         findings.push(Finding::new(HarmKind::InUse, "the old version may still be in use").remedy(remedy));

@@ -135,6 +135,16 @@ impl CallerSet {
         Some(oldest)
     }
 
+    /// The reads by token, each with their number and the time of the last. The token `None` stands for all that are not
+    /// known exactly. `last_read` is that of the whole count.
+    pub(crate) fn by_token(&self, last_read: Timestamp) -> impl Iterator<Item = (Option<OriginRef>, u64, Timestamp)> {
+        let exact =
+            self.exact.iter().map(|caller| (caller.origins.all.last().copied(), caller.reads, caller.last_read));
+        let others = self.merged.map(|(_, last)| last).max(self.unattributed);
+        let others = if self.exact.is_empty() { Some(last_read) } else { others };
+        exact.chain(others.map(|last| (None, 0, last)))
+    }
+
     /// Adds the callers of the same count on another node.
     pub(crate) fn add_all(&mut self, other: &Self) {
         self.exact.extend_from_slice(&other.exact);

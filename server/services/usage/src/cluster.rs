@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::counter::Counter;
 use crate::key::SecretKey;
-use crate::members::{self, CLOCK_TOLERANCE_NS};
+use crate::left::TokenReads;
+use crate::members::{self, Answers, CLOCK_TOLERANCE_NS};
 use crate::readers::{Cause, MissingNode, Reader, Readers};
 use crate::table::{COUNTS_PER_SECRET_MAX, Total};
 use crate::{node, removed};
@@ -38,6 +39,9 @@ struct Query {
     /// Asks for the reads of `previous-or-current` in place of all others.
     #[serde(default)]
     of_verifiers: bool,
+    /// Asks for the reads of each token in place of those of each subject.
+    #[serde(default)]
+    of_tokens: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,6 +53,15 @@ struct Answer {
     /// As in the query, if the node has understood it.
     #[serde(default)]
     of_verifiers: bool,
+    /// The reads of each token, if the query asks for them and the node has understood it.
+    #[serde(default)]
+    tokens: Option<Vec<TokenReads>>,
+}
+
+impl Query {
+    const fn of(secret: SecretKey) -> Self {
+        Self { secret, watch: None, of_verifiers: false, of_tokens: false }
+    }
 }
 
 /// The readers of all versions of a secret. The caller must have checked the right to read the secret's metadata.
@@ -57,7 +70,7 @@ struct Answer {
 /// # Errors
 /// The members cannot be read from the state.
 pub async fn readers(worker: &Worker, secret: SecretKey) -> Result<Readers, Refusal> {
-    gather(worker, Query { secret, watch: None, of_verifiers: false }).await
+    gather(worker, Query::of(secret)).await
 }
 
 /// Like [`readers`], for one version that a rotation waits for. From the first call on, counts that the members drop
@@ -66,15 +79,26 @@ pub async fn readers(worker: &Worker, secret: SecretKey) -> Result<Readers, Refu
 /// # Errors
 /// As [`readers`].
 pub async fn watch(worker: &Worker, secret: SecretKey, version: u64) -> Result<Readers, Refusal> {
-    gather(worker, Query { secret, watch: Some(version), of_verifiers: false }).await
+    gather(worker, Query { watch: Some(version), ..Query::of(secret) }).await
 }
 
 /// The readers of `previous-or-current`, which [`readers`] leaves out.
 pub(crate) async fn verifiers(worker: &Worker, secret: SecretKey) -> Result<Readers, Refusal> {
-    gather(worker, Query { secret, watch: None, of_verifiers: true }).await
+    gather(worker, Query { of_verifiers: true, ..Query::of(secret) }).await
+}
+
+/// The reads of [`readers`] by token; `None` unless every member has given them.
+pub(crate) async fn token_reads(worker: &Worker, secret: SecretKey) -> Result<Option<Vec<TokenReads>>, Refusal> {
+    let answers = ask_all(worker, Query { of_tokens: true, ..Query::of(secret) }).await?;
+    let parts: Option<Vec<_>> = answers.into_iter().map(|(_, answer)| answer.ok()?.tokens).collect();
+    Ok(parts.map(|parts| parts.into_iter().flatten().collect()))
 }
 
 async fn gather(worker: &Worker, query: Query) -> Result<Readers, Refusal> {
+    Ok(merge(ask_all(worker, query).await?))
+}
+
+async fn ask_all(worker: &Worker, query: Query) -> Result<Answers<Answer>, Refusal> {
     let removals = rows::removals(worker.reader())?;
     let now = worker.app.barrier.now();
     let removed = node::scan_removed(&worker.app, removals, move |counter| select(counter, query, now)).await;
@@ -90,7 +114,7 @@ async fn gather(worker: &Worker, query: Query) -> Result<Readers, Refusal> {
 
     let asked = members::ask(worker, &READERS, body.into(), (ANSWER_TIMEOUT, ANSWER_BYTES_MAX), decode);
     let (own, answers) = join(answer(worker, query), asked).await;
-    Ok(merge(answers?.into_iter().chain([(worker.app.cluster.name().to_owned(), own)]).chain(removed)))
+    Ok(answers?.into_iter().chain([(worker.app.cluster.name().to_owned(), own)]).chain(removed).collect())
 }
 
 fn merge(answers: impl IntoIterator<Item = (String, Result<Answer, Cause>)>) -> Readers {
@@ -134,10 +158,12 @@ fn select(counter: &Counter, query: Query, now: Timestamp) -> Answer {
     let (counts, dropped_until) = match query.watch {
         Some(version) => counter.table(query.secret).watch(query.secret, version, now),
         None if query.of_verifiers => (counter.table(query.secret).of_verifiers(query.secret), None),
+        None if query.of_tokens => (Vec::new(), None),
         None => counter.table(query.secret).of_secret(query.secret),
     };
+    let tokens = query.of_tokens.then(|| counter.table(query.secret).of_tokens(query.secret));
     let lost_until = dropped_until.max(counter.history.lock().lost_until());
-    Answer { counts, lost_until, now, of_verifiers: query.of_verifiers }
+    Answer { counts, lost_until, now, of_verifiers: query.of_verifiers, tokens }
 }
 
 async fn respond(worker: &Worker, body: Bytes) -> NodeResponse {
@@ -150,7 +176,9 @@ impl Answer {
     fn on_clock(mut self, now: Timestamp) -> Self {
         let offset = now.0.saturating_sub(self.now.0);
         if offset.saturating_abs() > CLOCK_TOLERANCE_NS {
-            let times = self.counts.iter_mut().map(|count| &mut count.last_read).chain(&mut self.lost_until);
+            let of_tokens = self.tokens.iter_mut().flatten().map(|reads| &mut reads.total);
+            let totals = self.counts.iter_mut().chain(of_tokens);
+            let times = totals.map(|total| &mut total.last_read).chain(&mut self.lost_until);
             times.for_each(|time| time.0 = time.0.saturating_add(offset));
         }
         self
@@ -168,7 +196,7 @@ mod tests {
 
     fn sample(last_read: i64, lost_until: Option<i64>, now: i64) -> Answer {
         let count = Total { version: 7.into(), subject: Subject::named("web"), reads: 2, last_read: at(last_read) };
-        Answer { counts: vec![count], lost_until: lost_until.map(at), now: at(now), of_verifiers: false }
+        Answer { counts: vec![count], lost_until: lost_until.map(at), now: at(now), of_verifiers: false, tokens: None }
     }
 
     #[test]

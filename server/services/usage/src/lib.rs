@@ -18,6 +18,7 @@
 //! | `members` | the calls to other members |
 //! | `cluster`, `readers` | the readers of one secret |
 //! | `users`, `remaining`, `restore` | the one list of who has a value; its form in the API; those that a restore hides |
+//! | `left` | the readers whose tokens have all fetched the next value |
 //! | `dependence` | the programs that a removal would harm |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
 //! | [`holders`] | the cached versions that clients report |
@@ -43,6 +44,7 @@ pub mod holders;
 mod index;
 mod indexer;
 mod key;
+mod left;
 mod members;
 mod node;
 pub mod offline;
@@ -80,4 +82,4 @@ pub use self::readers::{Cause, MissingNode, Reader, Readers};
 pub use self::remaining::{Replacement, Wait, show_holder};
 pub use self::scan::NodeReads;
 pub use self::tenants::remove_deleted;
-pub use self::users::{Evidence, OldValue, READ_IS_USE_S, User, Users};
+pub use self::users::{Evidence, OldValue, User, Users};

@@ -72,13 +72,18 @@ impl OldValue<'_> {
             return Ok(usage);
         }
 
-        // A read does not show what became of the value. Only the client's own report does.
+        // One later read does not show what became of the value. The client's report does, and so do the reads by token.
         let passing = passes_on::subjects(worker)?;
         if users.gaps.is_empty() && usage.readers.iter().any(|reader| reader.fetched) {
             let reports = Box::pin(holders::claims(worker, self.mount, self.path, None)).await?.holders(now);
             let is_next = |number: u64| number >= successor.unwrap_or(0) && !self.has_version(number);
-            for reader in usage.readers.iter_mut().filter(|it| it.fetched && !passing.contains(&it.subject)) {
+            let mut fetched: Vec<_> =
+                usage.readers.iter_mut().filter(|it| it.fetched && !passing.contains(&it.subject)).collect();
+            for reader in &mut fetched {
                 reader.moved = reports.holders.iter().any(|it| it.subject == reader.subject && is_next(it.version));
+            }
+            if let Some(successor) = successor {
+                Box::pin(self.mark_left(worker, fetched, successor, at)).await?;
             }
         }
 

@@ -11,6 +11,7 @@ use crate::callers::{Caller, CallerSet, Origins};
 use crate::days::{Day, Days};
 use crate::eviction::{Cutoff, Lifetimes};
 use crate::key::{SecretKey, Version};
+use crate::left::TokenReads;
 use crate::query::{Kind, Name};
 use crate::ranges::{RANGES_MAX, Ranges};
 use crate::read::{Read, ReadKind};
@@ -195,6 +196,18 @@ impl Table {
         let counts = self.secrets.get(&key).into_iter().flat_map(|secret| &secret.counts);
         let optional = counts.filter(|count| count.way != ReadKind::Copied && count.total.version.is_optional());
         optional.map(|count| count.total.clone()).collect()
+    }
+
+    /// The reads of [`Self::of_secret`], by token.
+    pub(crate) fn of_tokens(&self, key: SecretKey) -> Vec<TokenReads> {
+        let counts = self.secrets.get(&key).into_iter().flat_map(|secret| &secret.counts);
+        let mut all = Vec::new();
+        for Count { total, callers, .. } in counts.filter(|count| count.is_use()) {
+            for (token, reads, last_read) in callers.by_token(total.last_read) {
+                all.push(TokenReads { token, total: Total { reads, last_read, ..total.clone() } });
+            }
+        }
+        all
     }
 
     /// The number of sensitive secrets with a surge of reads.

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use futures_util::future::join3;
 use keyward_api::directory::{LoginKey, short_name};
+use keyward_api::rotations::READ_IS_USE_S;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::names::{self, Kind};
 use keyward_core::pipeline::passes_on;
@@ -14,8 +15,6 @@ use keyward_model::{Id, Timestamp};
 use crate::holders::{self, Holder};
 use crate::{MissingNode, Reader, SecretKey, cluster, readers, restore, watch};
 
-/// A subject uses a version for this many seconds after it has read it.
-pub const READ_IS_USE_S: i64 = 600;
 /// A token that is no machine counts as a program for this many seconds after its last read.
 const TOKEN_IS_PROGRAM_S: i64 = 7 * 86_400;
 
@@ -237,8 +236,8 @@ impl User {
     }
 }
 
-/// What it means that a subject has read no later value.
-fn evidence_of_read(worker: &Worker, subject: &str) -> Result<Evidence, Refusal> {
+/// The meaning of a subject's read, if it has read no later value.
+pub(crate) fn evidence_of_read(worker: &Worker, subject: &str) -> Result<Evidence, Refusal> {
     let parties = names::find(worker, subject)?;
     if parties.iter().any(|party| party.kind == Kind::Machine && !party.removed) {
         return Ok(Evidence::MachineRead);

@@ -62,6 +62,72 @@ fn the_refusal_after_a_recent_read_says_how_long_to_wait() {
 }
 
 #[test]
+fn a_reader_that_has_fetched_the_new_value_is_not_waited_for() {
+    for overlap_s in [DAY_S, 5] {
+        with_secret(async |root, clock| {
+            let machine = root.machine(false).await;
+            let token = root.token("job", &[("data/app", "read")]).await;
+            let readers = [root, Caller(root.0, &machine), Caller(root.0, &token)];
+            readers[1].read("").await;
+            for reader in readers {
+                reader.read("").await;
+            }
+            root.start(json!({ "auto_promote": true, "overlap_seconds": overlap_s })).await;
+            root.wait(clock, 10).await;
+
+            for reader in readers {
+                assert_eq!(root.step("complete", json!({})).await["code"], CONFLICT);
+                reader.read("").await;
+            }
+            let completed = root.step("complete", json!({})).await;
+            assert_eq!((&completed["state"], &completed["warnings"]), (&json!("completed"), &json!([])), "{completed}");
+        });
+    }
+}
+
+#[test]
+fn each_login_of_a_machine_must_fetch_the_new_value() {
+    with_secret(async |root, clock| {
+        let first = root.machine(false).await;
+        let role = root.ok("GET", "auth/approle/role/web/role-id", Value::Null).await;
+        let secret = root.ok("POST", "auth/approle/role/web/secret-id", json!({})).await;
+        let login = json!({ "role_id": role["data"]["role_id"], "secret_id": secret["data"]["secret_id"] });
+        let second = root.ok("POST", "auth/approle/login", login).await["auth"]["client_token"].take();
+        let instances = [Caller(root.0, &first), Caller(root.0, second.as_str().unwrap())];
+        for instance in instances {
+            instance.read("").await;
+        }
+        root.start(json!({ "auto_promote": true })).await;
+        root.wait(clock, 10).await;
+
+        for _ in 0..2 {
+            instances[0].read("").await;
+            assert_eq!(root.step("complete", json!({})).await["code"], CONFLICT);
+        }
+        instances[1].read("").await;
+        assert_eq!(root.step("complete", json!({})).await["state"], "completed");
+    });
+}
+
+#[test]
+fn a_token_that_programs_may_share_must_repeat_each_of_its_reads() {
+    with_secret(async |root, clock| {
+        let token = root.token("web", &[("data/app", "read")]).await;
+        let web = Caller(root.0, &token);
+        for _ in 0..2 {
+            web.read("").await;
+        }
+        root.start(json!({ "auto_promote": true })).await;
+        root.wait(clock, 10).await;
+
+        web.read("").await;
+        assert_eq!(root.step("complete", json!({})).await["code"], CONFLICT);
+        web.read("").await;
+        assert_eq!(root.step("complete", json!({})).await["state"], "completed");
+    });
+}
+
+#[test]
 fn a_verifier_keeps_the_whole_overlap_and_no_more() {
     with_secret(async |root, clock| {
         let token = root.machine(false).await;

@@ -1,13 +1,10 @@
 //! A rotation in words.
 
-use keyward_api::rotations::{Pending, Rotation, State, Strategy};
+use keyward_api::rotations::{Pending, Rotation, State, Strategy, Usage};
 use keyward_model::text::{printable, quoted};
 
 use super::wait::Goal;
 use crate::shared::grants::display::moment;
-
-/// The time for which a read of the old value counts as a use.
-const READ_COUNTS_S: u64 = 600;
 
 /// The lines of `rotate status`.
 pub(super) fn status(rotation: &Rotation) -> Vec<String> {
@@ -97,6 +94,7 @@ pub(super) fn state(rotation: &Rotation) -> String {
 /// The work that the server is doing for a rotation.
 pub(super) fn activity(rotation: &Rotation) -> String {
     let Some(mut sentence) = rotation.pending_sentence() else { return state(rotation) };
+    sentence.extend(rotation.next_attempt().map(|time| format!(" (next attempt at {})", moment(time))));
     if rotation.pending.as_ref().is_some_and(Pending::waits_for_users) {
         sentence += &format!("; to revoke it now, run `keyward rotate rollback {} -force -reason=TEXT`", rotation.id);
     }
@@ -120,9 +118,8 @@ pub(super) fn obstacles(rotation: &Rotation) -> Vec<String> {
 
 /// The flag that waits for the obstacles, with the time that a recent read needs.
 pub(super) fn advice_to_wait(rotation: &Rotation) -> &'static str {
-    let mut readers = rotation.usage.iter().flat_map(|usage| &usage.readers);
-    if readers.any(|reader| reader.seconds_ago <= READ_COUNTS_S) {
-        "a read counts as a use for 10 minutes; to wait for that: -wait=11m"
+    if rotation.usage.as_ref().is_some_and(Usage::has_recent_reader) {
+        "a read counts as a use for 10 minutes, or until the same token fetches the new value; to wait: -wait=11m"
     } else {
         "to wait: -wait=DURATION"
     }
@@ -192,7 +189,7 @@ fn steps(rotation: &Rotation) -> String {
 mod tests {
     use keyward_api::readers::Holder;
     use keyward_api::rotations::State::*;
-    use keyward_api::rotations::{Reader, Transition, Usage};
+    use keyward_api::rotations::{Reader, Transition};
 
     use super::*;
 
@@ -244,6 +241,16 @@ mod tests {
             let advice = advice_to_wait(&Rotation { usage: Some(usage), ..after(&[Ready, Promoted]) });
             assert!(advice.ends_with(flag), "{advice}");
         }
+    }
+
+    #[test]
+    fn a_failed_call_names_its_next_attempt_in_whole_seconds() {
+        let next_attempt = "2030-01-02T03:04:05.678Z".to_owned();
+        let pending = Pending { call: "apply".into(), failures: 1, next_attempt, cause: Some("it is down".into()) };
+        assert_eq!(
+            activity(&Rotation { pending: Some(pending), ..after(&[Preparing]) }),
+            "applying the new credential: it is down (next attempt at 2030-01-02T03:04:05Z)"
+        );
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! The steps that change the passwords of a static role's users.
 
+use keyward_api::rotations::READ_IS_USE_S;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::passes_on;
 use keyward_core::pipeline::registry::Registry;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use keyward_sql::{Database, Error, ErrorKind};
-use keyward_usage::{Evidence, OldValue, READ_IS_USE_S, SecretKey, User};
+use keyward_usage::{Evidence, OldValue, SecretKey, User};
 
 use super::link;
 use super::locked::{Halt, Locked, changed_meanwhile};

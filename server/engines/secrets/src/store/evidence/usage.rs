@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::rotations::READ_IS_USE_S;
 use keyward_core::authorization::secret::{Authorization, Authorizer, Change};
 use keyward_core::error::Refusal;
 use keyward_kv::SecretRecord;
 use keyward_kv::changes::{Comparison, Undos};
 use keyward_model::text::{listed, printable, quoted};
 use keyward_model::{Id, Timestamp};
-use keyward_usage::{DEPENDENCE_DAYS, READ_IS_USE_S, SecretKey, SeenKeys, SubjectReads, Subjects, holders};
+use keyward_usage::{DEPENDENCE_DAYS, SecretKey, SeenKeys, SubjectReads, Subjects, holders};
 
 use super::{Evidence, full_path, may_list_access};
 use crate::store::rows::{self, LoadedRecord};
