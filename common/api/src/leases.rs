@@ -158,6 +158,29 @@ pub struct Account {
     pub password: Option<Hidden>,
 }
 
+/// The data of `sys/leases/lookup`. Vault has all members but `holder` and `revoke_error`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct LeaseLookup {
+    /// Null for a token that never expires.
+    pub expire_time: Option<String>,
+    /// The name of the person or machine that has logged in. It is given if the path of the login has no name, and the
+    /// caller may search the directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holder: Option<String>,
+    /// Its id on Vault's paths.
+    pub id: String,
+    pub issue_time: Option<String>,
+    pub last_renewal: Option<String>,
+    /// The path that has issued it.
+    pub path: String,
+    pub renewable: bool,
+    /// The cause of the last failed revocation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoke_error: Option<String>,
+    /// The seconds until it ends.
+    pub ttl: i64,
+}
+
 /// The data of `sys/leases?type=revoking`. Vault has the path, but not this type.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RevocationQueue {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_api::error::Code;
+use keyward_api::leases::LeaseLookup;
 use keyward_cedar::Action;
 use keyward_core::authorization::lease::LeaseAccess;
 use keyward_core::error::Refusal;
@@ -173,26 +174,21 @@ fn may_name_by_native_id(context: &Context<'_>, in_path: &str, id: &str) -> Resu
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let now = context.worker.app.barrier.effective_now();
-    let lease = match find(context, "")?.ok_or(Refusal::malformed_as(Code::LEASE_NOT_FOUND, "invalid lease"))? {
-        Found::Token(id, session) => {
-            return Ok(ApiResponse::data(&tokens::describe(context, &id, &session.token, now)?));
-        }
-        Found::Credential(lease) => lease,
+    let data = match find(context, "")?.ok_or(Refusal::malformed_as(Code::LEASE_NOT_FOUND, "invalid lease"))? {
+        Found::Token(id, session) => tokens::describe(context, id, &session.token, now)?,
+        Found::Credential(lease) => LeaseLookup {
+            expire_time: Some(lease.expires.rfc3339()),
+            holder: None,
+            id: lease.id.clone(),
+            issue_time: Some(lease.issued.rfc3339()),
+            last_renewal: lease.renewed.map(Timestamp::rfc3339),
+            path: lease.path().to_owned(),
+            renewable: lease.renewable && lease.is_live(now),
+            revoke_error: Entry::of(context.worker, &lease)?.and_then(|entry| entry.error),
+            ttl: lease.ttl_s(now),
+        },
     };
-
-    let mut data = json!({
-        "expire_time": lease.expires.rfc3339(),
-        "id": lease.id,
-        "issue_time": lease.issued.rfc3339(),
-        "last_renewal": lease.renewed.map(Timestamp::rfc3339),
-        "path": lease.path(),
-        "renewable": lease.renewable && lease.is_live(now),
-        "ttl": lease.ttl_s(now),
-    });
-    if let Some(error) = Entry::of(context.worker, &lease)?.and_then(|entry| entry.error) {
-        data["revoke_error"] = error.into();
-    }
-    Ok(ApiResponse::data(&data))
+    Ok(ApiResponse::data(&json!(data)))
 }
 
 /// Any token may call this endpoint, so, as in Vault, it does not renew tokens.

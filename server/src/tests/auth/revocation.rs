@@ -34,3 +34,27 @@ fn a_revocation_holds_after_a_clock_that_was_ahead_is_set_back() {
         assert_eq!(tokens.iter().map(is_valid).collect::<Vec<_>>(), [false, false, false, false, true]);
     });
 }
+
+#[test]
+fn the_lease_of_a_login_names_its_holder_to_those_who_may_see_names() {
+    on_a_node(async |worker, _| {
+        let post = async |token: &str, path: &str, body: serde_json::Value| {
+            let (status, response) = send_request(worker, token, "POST", path, &body.to_string()).await;
+            assert!(status < 300, "{path}: {response}");
+            response
+        };
+        let added = post("root", "sys/machines", json!({ "name": "web", "address": "https://keyward.example" })).await;
+        let login = json!({ "role_id": added["data"]["role_id"], "secret_id": added["data"]["secret_id"] });
+        post("root", "auth/approle/login", login).await;
+        let listed = send_request(worker, "root", "GET", "sys/leases/lookup/auth/approle/login/?list=true", "").await.1;
+        let lease =
+            json!({ "lease_id": format!("auth/approle/login/{}", listed["data"]["keys"][0].as_str().unwrap()) });
+        assert_eq!(post("root", "sys/leases/lookup", lease.clone()).await["data"]["holder"], "web");
+
+        let policy = json!({ "policy": r#"path "sys/leases/lookup" { capabilities = ["update"] }"# });
+        post("root", "sys/policies/acl/leases", policy).await;
+        let created = post("root", "auth/token/create", json!({ "policies": ["leases"] })).await;
+        let found = post(created["auth"]["client_token"].as_str().unwrap(), "sys/leases/lookup", lease).await;
+        assert_eq!((&found["data"]["path"], found["data"].get("holder")), (&json!("auth/approle/login"), None));
+    });
+}

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use futures_util::future::join_all;
-use serde::Deserialize;
+use keyward_api::leases::LeaseLookup;
 use serde_json::json;
 
 use crate::call::{Call, Failure};
@@ -24,30 +24,17 @@ struct Folder {
     prefix: String,
     trail: Vec<(String, Link)>,
     folders: Vec<(String, Link)>,
-    leases: Vec<Listed>,
+    leases: Vec<LeaseLookup>,
     next: Option<Link>,
 }
 
-/// The result of `sys/leases/lookup`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Listed {
-    id: String,
-    issue_time: Option<String>,
-    expire_time: Option<String>,
-    revoke_error: Option<String>,
-    holder: Option<String>,
+fn title(lease: &LeaseLookup) -> String {
+    lease.holder.as_ref().map_or_else(|| crate::view::lease(&lease.id), |holder| format!("Login of {holder}"))
 }
 
-impl Listed {
-    fn name(&self) -> String {
-        self.holder.as_ref().map_or_else(|| crate::view::lease(&self.id), |holder| format!("Login of {holder}"))
-    }
-
-    /// The end of the id, which tells the leases of one holder apart.
-    fn ending(&self) -> &str {
-        self.id.get(self.id.len().saturating_sub(ENDING_BYTES)..).unwrap_or_default()
-    }
+/// The end of the id, which tells the leases of one holder apart.
+fn ending(lease: &LeaseLookup) -> &str {
+    lease.id.get(lease.id.len().saturating_sub(ENDING_BYTES)..).unwrap_or_default()
 }
 
 #[derive(Template)]
@@ -96,8 +83,8 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
     let look_up = async |id: String| {
         let call = Call::ask("sys/leases/lookup").body(json!({ "lease_id": id }));
         // A lease that has just ended is listed without its times.
-        let found = if may_look_up { context.data::<Listed>(call).await.ok() } else { None };
-        Listed { id, ..found.unwrap_or_default() }
+        let found = if may_look_up { context.data::<LeaseLookup>(call).await.ok() } else { None };
+        LeaseLookup { id, ..found.unwrap_or_default() }
     };
     let lookups: Vec<_> = leases.iter().map(|name| look_up(format!("{prefix}{name}"))).collect();
     let leases = join_all(lookups).await;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use keyward_api::leases::LeaseLookup;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::groups::TokenGroups;
 use keyward_core::identity::token::{self, Session, Token};
@@ -14,7 +15,6 @@ use keyward_core::pipeline::{listing, names};
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::Timestamp;
 use keyward_state::Draft;
-use serde_json::{Value, json};
 
 use crate::lease::is_below;
 use crate::rows::PAGE_ROWS;
@@ -54,24 +54,30 @@ pub(super) fn find(context: &Context<'_>, id: &str) -> Result<Option<Arc<Session
 }
 
 /// The data of a lookup. It names the holder of a login whose path does not, if the caller may see names.
-pub(super) fn describe(context: &Context<'_>, id: &str, token: &Token, now: Timestamp) -> Result<Value, Refusal> {
-    let mut data = json!({
-        "expire_time": token.expires.map(Timestamp::rfc3339),
-        "id": id,
-        "issue_time": token.issued.map(Timestamp::rfc3339),
-        "last_renewal": token.renewed.map(Timestamp::rfc3339),
-        "path": token.path,
-        "renewable": token.renewable,
-        "ttl": token.ttl_left_s(now),
-    });
-    if let Some(entity) = token.entity
-        && token.path.ends_with("/login")
-        && names::may_see_labels(&context.rights()?)
-        && let Some(holder) = names::label_of_id(context.worker, entity)?
-    {
-        data["holder"] = holder.into();
-    }
-    Ok(data)
+pub(super) fn describe(
+    context: &Context<'_>,
+    id: String,
+    token: &Token,
+    now: Timestamp,
+) -> Result<LeaseLookup, Refusal> {
+    let holder = match token.entity {
+        Some(entity) if token.path.ends_with("/login") && names::may_see_labels(&context.rights()?) => {
+            names::label_of_id(context.worker, entity)?
+        }
+        _ => None,
+    };
+
+    Ok(LeaseLookup {
+        expire_time: token.expires.map(Timestamp::rfc3339),
+        holder,
+        id,
+        issue_time: token.issued.map(Timestamp::rfc3339),
+        last_renewal: token.renewed.map(Timestamp::rfc3339),
+        path: token.path.clone(),
+        renewable: token.renewable,
+        revoke_error: None,
+        ttl: token.ttl_left_s(now),
+    })
 }
 
 /// Revokes the tokens at or below a prefix, with one command per page. That includes expired ones, because the clock
