@@ -236,6 +236,39 @@ fn a_grant_gives_only_what_was_asked_for_and_what_the_approver_has() {
 }
 
 #[test]
+fn a_request_for_a_role_of_a_hidden_mount_can_be_approved() {
+    on_a_node(async |worker, _| {
+        let [root, alice, job] = callers(worker).await;
+        root.post("sys/mounts/pg", json!({ "type": "database" })).await;
+        root.post("pg/roles/job", json!({ "db_name": "shop", "creation_statements": ["SELECT 1"] })).await;
+        let policy =
+            r#"path "pg/creds/*" { capabilities = ["read"] } path "pg/static-creds/*" { capabilities = ["read"] }"#;
+        root.set_policy("roles", policy).await;
+        let bob = root.user("bob", "roles,approves").await;
+
+        for (name, action, uri) in [
+            ("job", "issue_lease", "keyward+db://pg/job"),
+            ("creds/job", "issue_lease", "keyward+db://pg/job"),
+            ("creds/job#password", "issue_lease", "keyward+db://pg/job"),
+            ("static-creds/app#password", "read", "keyward+db://pg/app#password"),
+        ] {
+            let asked = format!("keyward+kv2://pg/{name}");
+            let id = job.ask(json!({ "uri": asked })).await;
+            for outsider in [&job, &alice] {
+                assert_eq!(outsider.show(&id).await["summary"], format!("read {asked} once within 15m"));
+            }
+            assert_eq!(alice.answer(&id, "approve").await.0, 403);
+
+            let shown = bob.show(&id).await;
+            assert!(shown["may_approve"] == true && shown["summary"].as_str().unwrap().contains(uri), "{shown}");
+            assert_eq!(bob.answer(&id, "approve").await.1["data"]["state"], "approved");
+            let (_, grant) = job.collect(&id).await;
+            assert_eq!([&grant["data"]["action"], &grant["data"]["uri"]], [action, uri], "{grant}");
+        }
+    });
+}
+
+#[test]
 fn a_look_at_a_request_is_no_decision_of_a_replay() {
     on_a_node(async |worker, _| {
         let [root, alice, job] = callers(worker).await;

@@ -79,7 +79,8 @@ fn a_job_waits_for_a_person_who_hears_of_its_request() {
     // The job cannot look up any of these mounts.
     for (name, summary) in [
         ("database/creds/app", "get credentials from keyward+db://database/app "),
-        ("database/app", "get credentials from keyward+db://database/app "),
+        // The server decides at the approval whether this role is static.
+        ("database/app", "read keyward+kv2://database/app "),
         ("pg/app -action=issue_lease", "get credentials from keyward+db://pg/app "),
         ("pg/creds/app -action=issue_lease", "get credentials from keyward+db://pg/app "),
         ("pg/static-creds/app", "read keyward+db://pg/app "),

@@ -5,6 +5,7 @@
 
 mod inbox;
 mod machine;
+mod meant;
 
 use std::cell::RefCell;
 use std::time::Duration;

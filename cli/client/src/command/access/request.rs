@@ -156,16 +156,12 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let handles = wait_s.map(|_| Handles::of(session, show_handle)).transpose()?;
     let client = session.client()?.plain();
     let mut uri = arguments.parts.uri_at(&client, &arguments.name)?;
-    let expects_role = uri.mount() == "database" || action == Some(secret::ISSUE_LEASE);
-    if let Some(role) = secret::possible_role(&client, &arguments.name, &uri, expects_role) {
-        // `creds` and `roles` are also common names of a KV folder.
-        if expects_role || uri.stored_path().starts_with("static-") {
-            uri = role;
-        } else {
-            session
-                .output
-                .hint("this asks for a KV secret; for an account of a database role, add -action=issue_lease");
-        }
+    let expects_role = action == Some(secret::ISSUE_LEASE);
+    // `creds` and `roles` are also common names of a KV folder. In doubt, the server finds the role for the approver.
+    if (expects_role || uri.mount() == "database" || uri.stored_path().starts_with("static-"))
+        && let Some(role) = secret::possible_role(&client, &arguments.name, &uri, expects_role)
+    {
+        uri = role;
     }
 
     let action = action.unwrap_or(secret::default_action(&uri.base(), &arguments.name));

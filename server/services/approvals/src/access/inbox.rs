@@ -25,7 +25,7 @@ use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
 use super::machine::{Event, Stage};
-use super::{Access, ROWS, WAIT_S};
+use super::{Access, ROWS, WAIT_S, meant};
 use crate::approval::{Approval, Approvals};
 use crate::kind::{Kind, OpenRequest};
 use crate::person::Person;
@@ -34,6 +34,9 @@ use crate::{approver, independence};
 
 /// The purpose that an approval adds where the rules accept any.
 const ANY_PURPOSE: &str = "access-request";
+
+/// The purpose that a caller's approval would add, or the reason why she cannot approve.
+type Standing = Result<Option<String>, Refusal>;
 
 /// Access requests, with ids that start with `ar_`.
 pub static KIND: Kind = Kind {
@@ -80,21 +83,23 @@ fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {
 }
 
 async fn approve(context: &Context<'_>, id: &str, answer: &Answer) -> Result<Request, Refusal> {
-    let (caller, access) = find(context, id)?;
+    let (caller, stored) = find(context, id)?;
+    let (access, standing) = judge(context, &caller, &stored)?;
     let keys = context.keys()?;
     let token = context.session()?.key;
     context.update_audit(|audit| access.wanted.add_to(audit, &keys));
 
     approver::check_hash(&answer.sha256, &sha256(&access)?)?;
-    let added_purpose = check_approver(context, &caller, &access)?;
-    if let Some(purpose) = &added_purpose {
-        context.update_audit(|audit| audit.set_purpose(purpose));
+    let mut wanted = access.wanted;
+    if let Some(purpose) = standing? {
+        context.update_audit(|audit| audit.set_purpose(&purpose));
+        wanted.purpose = Some(purpose);
     }
 
     let decide = |draft: &mut Draft<'_>| {
         let mut access = ROWS.find(draft, id)?;
         access.apply(Event::Approve, draft.now())?;
-        access.wanted.purpose = access.wanted.purpose.take().or_else(|| added_purpose.clone());
+        access.wanted.clone_from(&wanted);
 
         context.update_audit(|audit| {
             let text = format!("let `{}` {}", access.requester.short_name(), access.summary());
@@ -159,9 +164,19 @@ async fn end(context: &Context<'_>, id: &str, answer: &Answer, event: Event) -> 
     describe(context, &caller, &context.write(decide).await?)
 }
 
+/// The request as the caller sees it, and the result of [`check_approver`]. Only a caller who can approve the access that
+/// it [means](meant) is shown that.
+fn judge(context: &Context<'_>, caller: &Person, stored: &Access) -> Result<(Access, Standing), Refusal> {
+    // An ended request needs no look at its mount.
+    let meant = if stored.stage == Stage::Pending { meant::terms(context.worker, &stored.wanted)? } else { None };
+    let access = Access { wanted: meant.unwrap_or_else(|| stored.wanted.clone()), ..stored.clone() };
+    let standing = check_approver(context, caller, &access);
+    Ok((if standing.is_ok() { access } else { stored.clone() }, standing))
+}
+
 /// Notes of administration do not matter here: the approver gives away only an access that she has herself.
 /// Returns the purpose that her approval adds, if the request has none and her own access needs one.
-fn check_approver(context: &Context<'_>, caller: &Person, access: &Access) -> Result<Option<String>, Refusal> {
+fn check_approver(context: &Context<'_>, caller: &Person, access: &Access) -> Standing {
     let worker = context.worker;
     let session = context.session()?;
     let wanted = &access.wanted;
@@ -245,10 +260,10 @@ fn is_visible(context: &Context<'_>, caller: &Person, access: &Access) -> Result
         || caller.is_same_caller(&mut Applied::of(context.worker)?, &access.requester)?)
 }
 
-pub(super) fn describe(context: &Context<'_>, caller: &Person, access: &Access) -> Result<Request, Refusal> {
+pub(super) fn describe(context: &Context<'_>, caller: &Person, stored: &Access) -> Result<Request, Refusal> {
+    let (access, standing) = judge(context, caller, stored)?;
     let stage = access.stage(context.worker.app.barrier.effective_now());
     let wanted = &access.wanted;
-    let standing = check_approver(context, caller, access);
     let details = [
         ("secret", Some(wanted.uri.clone())),
         ("action", Some(wanted.action().name().to_owned())),
@@ -277,7 +292,7 @@ pub(super) fn describe(context: &Context<'_>, caller: &Person, access: &Access) 
         approvals_needed: 1,
         created_at: access.created.rfc3339(),
         deadline: stage.is_open().then(|| access.since.plus_seconds(WAIT_S).rfc3339()),
-        sha256: sha256(access)?,
+        sha256: sha256(&access)?,
         ..Request::default()
     };
     approver::set_standing(&mut request, standing.map(drop))?;
