@@ -99,7 +99,7 @@ it('saves nothing while Vault is away, and shows its variables as unknown', asyn
   await open('wiki', { PORT: '1' }, { PORT: '1' }, { PORT: '1' });
   await addEverywhere('NEW', 'new');
   relay.cut();
-  assert.match(await visitor.refused(/^Save/), /the store is not available/);
+  assert.match(await visitor.refused(/^Save/), /kv-prod\/wiki: .*the store is not available/);
   await visitor.settle();
   await visitor.inspect('stores-away-save');
   assert.deepEqual(await stored('wiki'), Array(3).fill({ PORT: '1' }));

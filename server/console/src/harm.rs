@@ -3,7 +3,7 @@
 use askama::Template;
 use keyward_api::outcome::{Accepted, Finding, HarmKind};
 
-use crate::prose::{Piece, pieces};
+use crate::prose::{Piece, commands, pieces};
 
 /// The parameter of a form that lists the harm which the person has seen and accepts.
 pub(crate) const ACCEPT: &str = "accept";
@@ -23,6 +23,8 @@ impl askama::filters::HtmlSafe for Harm {}
 struct Line {
     kind: Option<HarmKind>,
     pieces: Vec<Piece>,
+    /// The commands of the steps that no page can take.
+    commands: Vec<String>,
 }
 
 impl Harm {
@@ -48,7 +50,9 @@ impl Harm {
 
 impl Line {
     fn of(finding: &Finding) -> Self {
-        Self { kind: Some(finding.kind).filter(|kind| *kind != HarmKind::Other), pieces: pieces(&finding.to_string()) }
+        let text = finding.to_string();
+        let kind = Some(finding.kind).filter(|kind| *kind != HarmKind::Other);
+        Self { kind, pieces: pieces(&text), commands: commands(&text) }
     }
 }
 
@@ -62,6 +66,14 @@ mod tests {
         let html = Harm::of(vec![finding]).render().unwrap();
         assert!(html.contains("</code> would be lost: use the page of the secret"), "{html}");
         assert!(!html.contains('`') && !html.contains("<b>"), "{html}");
+    }
+
+    #[test]
+    fn the_command_of_a_step_without_a_page_is_folded_away() {
+        let finding = Finding::new(HarmKind::Drops, "it would be lost").remedy("first run `keyward write a/b`");
+        let html = Harm::of(vec![finding]).render().unwrap();
+        let (sentence, folded) = html.split_once("<details>").unwrap();
+        assert!(sentence.ends_with("first use the command line") && folded.contains("keyward write a/b"), "{html}");
     }
 
     #[test]

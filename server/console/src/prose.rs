@@ -5,14 +5,14 @@ use std::fmt::Display;
 use keyward_api::wording::with_paths;
 
 /// The first words of a command, and the place in the console that does the same. The first match counts.
-///
-/// A command that is not listed is the only way to take its step, so it is shown.
 const PLACES: &[(&str, &str)] = &[
     ("access allow", "the page Give access"),
     ("access list", "the page Give access"),
     ("access remove", "the page Give access"),
     ("access show", "the page People"),
+    ("alias set", "the versions on the page of the secret"),
     ("approvals approve", "the page Approvals"),
+    ("approvals config -approvals", "the number of approvals"),
     ("approvals list", "the page Approvals"),
     ("approvals show", "the page Approvals"),
     ("approvals withdraw", "the page Approvals"),
@@ -32,6 +32,7 @@ const PLACES: &[(&str, &str)] = &[
     ("incident retry", "the button Retry"),
     ("incident rotate", "the button Rotate"),
     ("incident", "the page Incidents"),
+    ("kv copy", "a copy on the page of the secret"),
     ("kv delete", "the button Delete"),
     ("kv patch", "the page of the secret"),
     ("kv put", "the page of the secret"),
@@ -41,9 +42,11 @@ const PLACES: &[(&str, &str)] = &[
     ("mfa enrol", "the page of your account"),
     ("mfa reset", "the page People"),
     ("mfa status", "the page of your account"),
+    ("mfa verify", "a code of your second factor"),
     ("offboard", "an offboarding on the page Incidents"),
     ("people password", "the page of your account"),
     ("people", "the page People"),
+    ("pki rotate", "a new issuer on the page Engines"),
     ("report access", "the page Review"),
     ("report", "the page Reports"),
     ("rotate abort", "Abort on the page of the rotation"),
@@ -59,6 +62,12 @@ const PLACES: &[(&str, &str)] = &[
     ("undo", "the button Undo"),
     ("unset", "Delete in the menu of the variable"),
 ];
+
+/// The commands that start a program, or that work on a server's machine or while it serves no page. A sentence keeps them.
+const PROGRAMS: [&str; 8] = ["audit verify", "exec", "login", "operator", "run", "server", "ssh", "status"];
+
+/// The words for a command that is in neither list.
+const COMMAND_LINE: &str = "the command line";
 
 /// The flags that the server's advice names without a command.
 const FLAGS: [&str; 13] = [
@@ -100,9 +109,10 @@ pub(crate) fn prose(text: impl Display) -> String {
 /// The pieces of [`prose`], for a page that sets names apart.
 pub(crate) fn pieces(text: &str) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
-    for piece in split(&with_paths(&without_flags(text))) {
+    for piece in split(&with_paths(&without_terminal_advice(text))) {
         let field = || FIELDS.iter().find(|(field, _)| *field == piece.text).map(|(_, words)| *words);
-        let Some(words) = place(&piece.text).or_else(field).filter(|_| piece.is_code) else {
+        let elsewhere = || has_no_page(&piece.text).then_some(COMMAND_LINE);
+        let Some(words) = place(&piece.text).or_else(field).or_else(elsewhere).filter(|_| piece.is_code) else {
             pieces.push(piece);
             continue;
         };
@@ -113,6 +123,12 @@ pub(crate) fn pieces(text: &str) -> Vec<Piece> {
         pieces.push(Piece { text: words.to_owned(), is_code: false });
     }
     pieces
+}
+
+/// The commands for which [`pieces`] only names the command line, since no page can take their step.
+pub(crate) fn commands(text: &str) -> Vec<String> {
+    let quoted = split(&without_terminal_advice(text)).into_iter().filter(|piece| piece.is_code);
+    quoted.map(|piece| piece.text).filter(|command| has_no_page(command)).collect()
 }
 
 /// A backtick inside a word or path belongs to that name, and stays.
@@ -135,35 +151,53 @@ fn split(text: &str) -> Vec<Piece> {
 }
 
 fn place(command: &str) -> Option<&'static str> {
-    let words = command.strip_prefix("keyward ")?;
-    let begins = |start: &str| words.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
-    PLACES.iter().find(|(start, _)| begins(start)).map(|(_, place)| *place)
+    PLACES.iter().find(|(start, _)| begins(command, start)).map(|(_, place)| *place)
+}
+
+fn has_no_page(command: &str) -> bool {
+    command.starts_with("keyward ") && place(command).is_none() && !PROGRAMS.iter().any(|start| begins(command, start))
+}
+
+fn begins(command: &str, start: &str) -> bool {
+    let rest = command.strip_prefix("keyward ").and_then(|words| words.strip_prefix(start));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
 }
 
 /// The text before a command, with a last word that fits its place.
 fn leading_to(text: &str, place: &str) -> String {
-    let with = if place.starts_with("the page ") { "on " } else { "with " };
+    let with = if place.starts_with("the page ") || place == COMMAND_LINE { "on " } else { "with " };
     let endings = [("run ", "use "), ("runs ", "uses "), ("with ", with)];
     let replaced = endings.iter().find_map(|(old, new)| Some(format!("{}{new}", text.strip_suffix(*old)?)));
     replaced.unwrap_or_else(|| text.to_owned())
 }
 
-/// Leaves out each clause that advises a flag. The first clause of a sentence states the fact, and stays.
-fn without_flags(text: &str) -> String {
+/// Leaves out each clause that advises a flag, and each alternative that no page offers. The first clause of a sentence
+/// states the fact, and stays.
+fn without_terminal_advice(text: &str) -> String {
     let mut kept = String::new();
     let mut separator = "";
     let mut rest = text;
     loop {
         let end = rest.as_bytes().windows(2).position(|pair| matches!(pair, [b';' | b':' | b'.', b' ']));
         let (clause, after) = rest.split_at(end.unwrap_or(rest.len()));
-        if !matches!(separator, "; " | ": ") || !advises_flag(clause) {
-            kept.push_str(separator);
-            kept.push_str(clause);
+        if !matches!(separator, "; " | ": ") {
+            kept.extend([separator, clause]);
+        } else if !advises_flag(clause) {
+            kept.extend([separator, without_alternative(clause)]);
         }
 
         let Some((next, tail)) = after.split_at_checked(2) else { return kept };
         separator = next;
         rest = tail;
+    }
+}
+
+/// Leaves out the last way that a clause advises, if it is the only one that needs a terminal.
+fn without_alternative(clause: &str) -> &str {
+    let needs_terminal = |way: &str| split(way).iter().any(|piece| piece.is_code && has_no_page(&piece.text));
+    match clause.rsplit_once(", or ") {
+        Some((others, last)) if needs_terminal(last) && !needs_terminal(others) => others,
+        _ => clause,
     }
 }
 
@@ -189,6 +223,19 @@ mod tests {
         ] {
             assert_eq!(prose(sentence), shown);
         }
+    }
+
+    #[test]
+    fn a_command_without_a_page_is_no_part_of_a_sentence() {
+        let leak =
+            "it leaked: store a new one, or accept the risk with `keyward kv metadata patch -custom-metadata=a=b c`";
+        assert_eq!(prose(leak), "it leaked: store a new one");
+        assert!(commands(leak).is_empty());
+
+        let only_way = "it has no versions: upgrade the mount with `keyward kv enable-versioning`";
+        assert_eq!(prose(only_way), "it has no versions: upgrade the mount on the command line");
+        assert_eq!(commands(only_way), ["keyward kv enable-versioning"]);
+        assert_eq!(prose("first run `keyward a-future-command`"), "first use the command line");
     }
 
     #[test]

@@ -105,6 +105,22 @@ fn harm_in_one_environment_refuses_the_save_of_all() {
 }
 
 #[test]
+fn a_failure_in_one_environment_names_it() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut ann = Person::add(&server, "ann".into());
+    let paths = ["secret/dev/wiki", "secret/prod/wiki"];
+    let before = paths.map(|path| create(&mut root, path));
+
+    let forms = [(paths[0], "remove"), (paths[1], "unknown")]
+        .map(|(path, action)| format!(r#"path={path}%26field.0="NOTE"%26action.0={action}%26reviewed=1:1"#));
+    let form = [("environment", forms[0].as_str()), ("environment", forms[1].as_str())];
+    let refusal = ann.submit("secret-save", &form).err().unwrap();
+    assert!(refusal.contains("secret/prod/wiki: "), "{refusal}");
+    assert_eq!(paths.map(|path| stored(&mut ann, path)), before);
+}
+
+#[test]
 fn the_promotion_of_a_version_with_a_broken_reference_is_refused() {
     let server = Server::dev();
     let mut root = server.client();

@@ -7,8 +7,8 @@ use super::Browser;
 
 /// Parts of ids, of the API's fields and of a terminal's markup.
 const FOREIGN: [&str; 7] = ["`", "pv_", "rule access-", "id:", "entity:", "keyward+", "egressOnly"];
-/// The commands for which the console has no page.
-const TERMINAL_ONLY: [&str; 3] = ["run", "login", "approvals enable"];
+/// The commands that start a program or a session in a terminal.
+const TERMINAL_ONLY: [&str; 2] = ["run", "login"];
 
 /// The text of a page, without its equivalent commands and without source texts.
 fn text_of(page: &str) -> String {

@@ -68,7 +68,11 @@ impl SecretAddress {
 
     /// Whether the secret has aliases, statuses and an owner.
     pub(super) fn is_own(&self) -> bool {
-        self.is_versioned && self.scheme == OWN_SCHEME
+        self.is_versioned && !self.is_in_other_store()
+    }
+
+    pub(super) fn is_in_other_store(&self) -> bool {
+        self.scheme != OWN_SCHEME
     }
 
     /// Whether the store keeps older versions. YAML and file mounts have the paths for them, but only version 1.

@@ -103,8 +103,12 @@ pub(super) async fn page(context: &Context) -> Outcome {
             view.links.push((label, form(id)));
         }
     }
-    view.related
-        .extend(member.approver_warning.clone().map(|text| ("Needed as an approver", vec![Named::plain(text)])));
+    view.related.extend(
+        member
+            .approver_warning
+            .as_ref()
+            .map(|text| ("Needed as an approver", vec![Named::plain(crate::view::prose(text))])),
+    );
     view.related.extend(member.login_until.clone().map(|end| ("Secret id ends", vec![Named::plain(end)])));
     if !member.secret_ids.is_empty() {
         view.related.push(("Secret ids last used", member.secret_id_uses().into_iter().map(Named::plain).collect()));

@@ -1,5 +1,7 @@
 //! Saving the environments of an application together. A conflict or harm in one of them refuses all.
 
+use http::StatusCode;
+use keyward_api::error::Code;
 use keyward_api::outcome::Accepted;
 use keyward_api::variables::BulkEdit;
 use serde::Serialize;
@@ -37,8 +39,12 @@ pub(super) async fn save(context: &Context) -> Outcome {
     let mut parts = Vec::with_capacity(forms.len());
     for form in forms {
         let part = context.of_part(form)?;
-        let mut plan = Plan::reviewed(&part).await?;
-        Box::pin(plan.try_whole(&part)).await?;
+        // A conflict names its secret itself.
+        let name = |failure: Failure| {
+            if failure.status == StatusCode::CONFLICT { failure } else { naming(part.param("path"), failure) }
+        };
+        let mut plan = Plan::reviewed(&part).await.map_err(name)?;
+        Box::pin(plan.try_whole(&part)).await.map_err(name)?;
         accepted.add(&part.accepted()?);
         parts.push((part, plan));
     }
@@ -82,7 +88,8 @@ async fn write(
 
     if !edits.is_empty() {
         let is_atomic = edited.len() > 1 && edited.iter().all(|plan| plan.place.is_own());
-        let results = verbs::edit_all(context, edits, accepted, is_atomic).await?;
+        let results = verbs::edit_all(context, edits, accepted, is_atomic).await;
+        let results = results.map_err(|failure| naming_stores(&edited, failure))?;
         for (plan, result) in edited.into_iter().zip(results) {
             report.add(plan, verbs::require_done(result).map(|result| result.warnings))?;
         }
@@ -100,12 +107,26 @@ async fn write(
 impl Report {
     fn add(&mut self, plan: &Plan, result: Result<Vec<String>, Failure>) -> Result<(), Failure> {
         let path = &plan.place.path;
-        let warnings =
-            result.map_err(|failure| Failure { message: format!("{path}: {}", failure.message), ..failure })?;
+        let warnings = result.map_err(|failure| naming(path, failure))?;
         self.written.push(path.clone());
         self.warnings.extend(warnings.iter().map(|warning| format!("{path}: {warning}")));
         Ok(())
     }
+}
+
+/// Puts the path of an environment before the message of its failure.
+fn naming(path: &str, failure: Failure) -> Failure {
+    Failure { message: format!("{path}: {}", failure.message), ..failure }
+}
+
+/// A store's failure of a whole batch does not say which edit has met it, so this names each that it can be.
+fn naming_stores(plans: &[&Plan], failure: Failure) -> Failure {
+    let in_stores = plans.iter().filter(|plan| plan.place.is_in_other_store());
+    let paths: Vec<_> = in_stores.map(|plan| plan.place.path.as_str()).collect();
+    if paths.is_empty() || !Code::parse(&failure.code).is_some_and(Code::is_about_store) {
+        return failure;
+    }
+    naming(&paths.join(" or "), failure)
 }
 
 fn explain(failure: Failure) -> Failure {
