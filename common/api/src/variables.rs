@@ -276,7 +276,7 @@ pub struct VariableChange {
     /// Whether it took back an earlier change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// The change made an earlier version current again.
+    /// The change brought back an earlier version, of the secret or of this variable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
 }

@@ -46,7 +46,7 @@ pub struct VariableChange {
     pub by: Option<Arc<Attribution>>,
     /// The kind of command.
     pub cause: Cause,
-    /// The change made an earlier version current again.
+    /// The change brought back an earlier version, of the secret or of this variable.
     pub is_rollback: bool,
     /// If false, the values were not compared: the variable changed then or earlier.
     pub is_exact: bool,
