@@ -63,7 +63,7 @@ const PLACES: &[(&str, &str)] = &[
     ("unset", "Delete in the menu of the variable"),
 ];
 
-/// The commands that start a program, or that work on a server's machine or while it serves no page. A sentence keeps them.
+/// The commands that start a program, or that work on a server's machine or while it serves no page. They stay.
 const PROGRAMS: [&str; 8] = ["audit verify", "exec", "login", "operator", "run", "server", "ssh", "status"];
 
 /// The words for a command that is in neither list.

@@ -135,8 +135,8 @@ impl CallerSet {
         Some(oldest)
     }
 
-    /// The reads by token, each with their number and the time of the last. The token `None` stands for all that are not
-    /// known exactly. `last_read` is that of the whole count.
+    /// The reads by token, each with their number and the time of the last. The token `None` stands for all that are
+    /// not known exactly. `last_read` is that of the whole count.
     pub(crate) fn by_token(&self, last_read: Timestamp) -> impl Iterator<Item = (Option<OriginRef>, u64, Timestamp)> {
         let exact =
             self.exact.iter().map(|caller| (caller.origins.all.last().copied(), caller.reads, caller.last_read));

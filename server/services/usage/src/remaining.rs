@@ -72,7 +72,7 @@ impl OldValue<'_> {
             return Ok(usage);
         }
 
-        // One later read does not show what became of the value. The client's report does, and so do the reads by token.
+        // One later read does not show what became of the value. A client's report and the reads by token do.
         let passing = passes_on::subjects(worker)?;
         if users.gaps.is_empty() && usage.readers.iter().any(|reader| reader.fetched) {
             let reports = Box::pin(holders::claims(worker, self.mount, self.path, None)).await?.holders(now);

@@ -86,7 +86,7 @@ pub(in crate::pages) const KINDS: &[Kind] = &[Kind {
         Form {
             id: "rename",
             label: "Rename",
-            advice: "Readable versions, labels and settings such as the number of kept versions move, and reads of the old path fail. \
+            advice: "Readable versions, labels and settings move, and reads of the old path fail. \
                      Given access, policies, schedules, egress rules, the owner team and custom aliases do not follow.",
             fields: &[DESTINATION, TICKET, REVIEWED_FIRST],
             done: "The secret is moved to {name}.",

@@ -164,8 +164,8 @@ async fn end(context: &Context<'_>, id: &str, answer: &Answer, event: Event) -> 
     describe(context, &caller, &context.write(decide).await?)
 }
 
-/// The request as the caller sees it, and the result of [`check_approver`]. Only a caller who can approve the access that
-/// it [means](meant) is shown that.
+/// The request as the caller sees it, and the result of [`check_approver`]. Only a caller who can approve the access
+/// that it [means](meant) is shown that.
 fn judge(context: &Context<'_>, caller: &Person, stored: &Access) -> Result<(Access, Standing), Refusal> {
     // An ended request needs no look at its mount.
     let meant = if stored.stage == Stage::Pending { meant::terms(context.worker, &stored.wanted)? } else { None };
