@@ -551,6 +551,11 @@ impl Request {
         if is_forced { Accepted::ALL } else { listed_harm(&self.headers).unwrap_or_default() }
     }
 
+    /// The harm that `Keyward-Force` lists, for a check that Vault's clients get too.
+    pub fn accepted_by_list(&self) -> Accepted {
+        listed_harm(&self.headers).unwrap_or_default()
+    }
+
     /// Whether the client is one of Keyward's, also if it accepts known harm. Only Vault's clients need Vault's result.
     pub fn is_from_keyward(&self) -> bool {
         self.headers.contains_key(keyward_api::error::GUARD_HEADER)

@@ -46,6 +46,10 @@ pub(super) fn no_query_fails(root: &mut Client, database: &Database) {
     let session = database.login(&second.name, &second.password).unwrap();
     early.query_with(Some(Account::read(root, "app")));
     assert_says(root.post("db/rotate-role/app", &json!({})), 400, "app_b is still in use");
+    assert_says(root.post("db/rotate-role/app", &json!({ "force": ["exposes"] })), 400, "app_b is still in use");
+    assert_says(root.post("db/rotate-role/app", &json!({ "force": "used" })), 400, "the kinds of harm are");
+    let guarded = root.try_call("POST", "db/rotate-role/app", &[("Keyward-Guard", "true")], Some(&json!({})));
+    assert_says(guarded.unwrap(), 409, "app_b is still in use");
     assert!(second.works(database));
     drop(session);
     suite::wait_for("a rotation", WAIT_MAX, || {
@@ -59,7 +63,8 @@ pub(super) fn no_query_fails(root: &mut Client, database: &Database) {
 
     let log = database.statement_log();
     assert!([first, second, third].iter().all(|account| !log.contains(&account.password)));
-    root.delete("db/static-roles/app").expect(204);
+    assert_says(root.delete("db/static-roles/app?force=used"), 400, "the kinds of harm are");
+    root.delete("db/static-roles/app?force=exposes,in-use").expect(204);
     assert_eq!(database.accounts(), [""; 0]);
     database.sql("DROP TABLE shared");
 }

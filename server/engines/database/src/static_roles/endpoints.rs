@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::authorization::secret::Read;
 use keyward_core::error::Refusal;
@@ -31,8 +31,8 @@ const PASSWORD: Credential = Credential::new(
     Ending::Replacement(Some(|worker, query| Box::pin(link::sessions(worker, query)))),
 );
 const CREDS_FIELDS: &[Field] = &[Field::captured("name"), Field::int("version"), Field::text("alias")];
-const FORCE_FIELDS: &[Field] = &[Field::captured("name"), Field::bool("force")];
-const ROTATE_FIELDS: &[Field] = &[Field::captured("name"), Field::bool("force"), Field::bool("complete")];
+const FORCE_FIELDS: &[Field] = &[Field::captured("name"), Field::texts("force")];
+const ROTATE_FIELDS: &[Field] = &[Field::captured("name"), Field::texts("force"), Field::bool("complete")];
 /// Vault's words before the cause.
 const ROTATION_FAILED: &str = "unable to finish rotating credentials; retries will continue in the background but it is also safe to retry manually";
 
@@ -128,15 +128,25 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
     Ok(ApiResponse::no_content().and_warn(warnings))
 }
 
-/// A role whose users cannot be dropped is removed if the caller accepts that harm. Vault's clients do so with `force`.
+/// The harm that the caller names, in the parameter `force` or in the header. Both take `true` or a list.
+fn accepted_harm(context: &Context<'_>) -> Result<Accepted, Refusal> {
+    let list = context.params.strings("force")?.unwrap_or_default().join(",");
+    let parsed = list.parse::<Accepted>();
+    let mut accepted = parsed.map_err(|unknown| Refusal::malformed(format!("`force` is invalid: {unknown}")))?;
+    accepted.add(&context.request.accepted_by_list());
+    Ok(accepted)
+}
+
+/// A role whose users cannot be dropped is removed if the caller accepts that harm.
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let accepted = accepted_harm(context)?;
     let mount = context.mount()?.id;
     let Some(mut locked) = Locked::open(context.worker, mount, name, context.audit()).await? else {
         return Ok(ApiResponse::no_content());
     };
 
     if !locked.role.is_abandoned() {
-        if !context.request.accepted().covers(HarmKind::InUse) {
+        if !accepted.covers(HarmKind::InUse) && !context.request.accepted().covers(HarmKind::InUse) {
             Box::pin(locked.ensure_unused(context)).await?;
         }
         let summary =
@@ -150,7 +160,7 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     let finding = Finding::new(HarmKind::Exposes, format!("the role's users ({users}) would stay in the database"))
         .remedy(format!("try again when they can be dropped ({halt})"));
 
-    if context.params.bool("force")? != Some(true) && !context.request.accepted_by_header().accepts(&finding) {
+    if !accepted.accepts(&finding) {
         let is_abandoned = locked.role.is_abandoned();
         if is_abandoned {
             locked.note(&halt).await;
@@ -172,7 +182,7 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         .and_warn(vec![format!("the role is deleted, but its users ({users}) may remain: {halt}")]))
 }
 
-/// With `force`, the idle one of two users gets a new password although it is still in use.
+/// If the caller accepts that, the idle one of two users gets a new password although it is still in use.
 async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let locked = Locked::open(context.worker, context.mount()?.id, name, context.audit()).await?;
     let mut locked = locked
@@ -188,8 +198,17 @@ async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         return Ok(ApiResponse::no_content());
     }
 
-    match locked.rotate(context.params.flag("force")?).await {
+    let in_use = Finding::new(HarmKind::InUse, format!("this could lock out clients of the former user of {name:?}"));
+    let mut accepted = accepted_harm(context)?;
+    if accepted.accepts(&in_use) {
+        accepted.add(&Accepted::kinds([HarmKind::InUse]));
+    }
+
+    match locked.rotate(&accepted).await {
         Ok(()) => Ok(ApiResponse::no_content()),
+        Err(Halt::Wait(cause)) if locked.role.next.is_none() && context.request.is_guarded() => {
+            Err(Refusal::harm(in_use.remedy(format!("wait until it is unused ({cause})"))))
+        }
         Err(Halt::Wait(cause)) if locked.role.next.is_none() => {
             Err(Refusal::malformed(format!("nothing was rotated: {cause}; force=true would lock those clients out")))
         }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use keyward_api::outcome::Accepted;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::rows::decode;
@@ -70,7 +71,7 @@ async fn work(worker: &Worker, mount: Id, name: &str) -> Result<(), Halt> {
     let now = locked.now();
     let result = match locked.role.task(now).filter(|(_, at)| *at <= now) {
         Some((Task::Delete, _)) => locked.delete().await,
-        Some((Task::Rotate, _)) => locked.rotate(false).await,
+        Some((Task::Rotate, _)) => locked.rotate(&Accepted::NONE).await,
         Some((Task::Retire, _)) => locked.retire(false).await,
         None => Ok(()),
     };

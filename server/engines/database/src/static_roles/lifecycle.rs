@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use keyward_api::Hidden;
-use keyward_api::outcome::{Finding, HarmKind};
+use keyward_api::outcome::{Accepted, Finding, HarmKind};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -47,7 +47,7 @@ pub(super) async fn save(context: &Context<'_>, name: &str) -> Result<Vec<String
             } else {
                 locked.role = context.write_step(|draft| configure(context, draft, mount, name)).await?;
                 if locked.role.phase == Phase::Creating {
-                    locked.rotate(false).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
+                    locked.rotate(&Accepted::NONE).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
                 }
                 locked
             }
@@ -114,7 +114,7 @@ async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<
     let created = match &settings.member_of {
         _ if settings.skip_import_rotation => Ok(()),
         Some(group) => locked.create_users(&database, group, params.flag("verify")?).await,
-        None => locked.rotate(false).await,
+        None => locked.rotate(&Accepted::NONE).await,
     };
 
     let Err(halt) = created else { return Ok(locked) };

@@ -1,5 +1,6 @@
 //! The steps that change the passwords of a static role's users.
 
+use keyward_api::outcome::{Accepted, HarmKind};
 use keyward_api::rotations::READ_IS_USE_S;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::passes_on;
@@ -14,12 +15,16 @@ use super::locked::{Halt, Locked, changed_meanwhile};
 use super::state::{Credential, NO_VERSION, OldCredential, Phase, Stage, StaticRole};
 
 impl Locked<'_> {
-    /// Rotates by the role's own steps, or finishes such a rotation. `force` changes the idle user although it is in use.
-    pub(super) async fn rotate(&mut self, force: bool) -> Result<(), Halt> {
+    /// Rotates by the role's own steps, or finishes such a rotation.
+    ///
+    /// With `in-use` accepted, it changes the idle user although that is in use. With `breaks`, it goes on although the
+    /// new credential may not work everywhere.
+    pub(super) async fn rotate(&mut self, accepted: &Accepted) -> Result<(), Halt> {
+        let force = accepted.covers(HarmKind::Breaks);
         link::check_allowed(self.worker, self.mount, &self.role.name, &self.role.settings)?;
         let database = self.database().await?;
         let has_idle_user = self.role.alternates() && self.role.phase == Phase::Ready;
-        if has_idle_user && !force && !self.has_sent_next() {
+        if has_idle_user && !accepted.covers(HarmKind::InUse) && !self.has_sent_next() {
             self.ensure_idle(&database, false).await?;
         }
 

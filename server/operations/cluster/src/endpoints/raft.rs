@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::outcome::Accepted;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
@@ -62,7 +61,6 @@ pub static ENDPOINTS: &[Endpoint] = &[
         verb: "delete",
         fields: &[
             Field::text("server_id"),
-            Field::bool("force"),
             Field::text("dr_operation_token").harmless("Keyward has no disaster recovery secondaries"),
         ],
         handler: Handler::Async(|context, _| Box::pin(remove_peer(context))),
@@ -183,11 +181,7 @@ async fn remove_peer(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Some(id) = id else { return Err(Refusal::malformed("no server id provided")) };
 
     // The quorum is guarded for Vault's clients too.
-    let mut accepted = Accepted::from(context.params.flag("force")?);
-    if context.request.is_guarded() {
-        accepted.add(&context.request.accepted());
-    }
-    remove(context, number(context, &id)?, &accepted).await
+    remove(context, number(context, &id)?, &context.request.accepted_by_list()).await
 }
 
 fn milliseconds(count: u64) -> String {
