@@ -105,10 +105,10 @@ document.addEventListener("readystatechange", () => {
   }
 
   /** Shows the cause of a refusal in `target`, and the inputs that a rule may ask for. */
-  async function post(target, address, body, retry) {
+  async function post(target, address, body, retry, isReport = (response) => response.ok) {
     target.querySelector(":scope > .form-error")?.remove();
     const response = await keyward.send(address, body).catch(() => null);
-    if (response?.ok) return response;
+    if (response && isReport(response)) return response;
     await keyward.refuse(target, response, retry);
     return null;
   }
@@ -570,7 +570,9 @@ document.addEventListener("readystatechange", () => {
     // Text that was typed during the writes would be discarded with the saved input.
     const card = form.querySelector(".fields");
     card.inert = true;
-    const response = await post(result, "secret-save", all, (more) => (more ? whileBusy(() => saveAll(plans, more)) : form.requestSubmit()));
+    // A save that fails after its first write has an error's status, and still reports what it wrote.
+    const isReport = ({ ok, status, headers }) => ok || (status === 409 && headers.get("Content-Type") === "application/json");
+    const response = await post(result, "secret-save", all, (more) => (more ? whileBusy(() => saveAll(plans, more)) : form.requestSubmit()), isReport);
     const report = response ? await response.json() : { written: [], warnings: [] };
     const written = columns.filter(({ path }) => report.written.includes(path));
     for (const input of written.flatMap((column) => [...editsOf(column), ...additionsOf(column)])) input.remove();
@@ -580,6 +582,7 @@ document.addEventListener("readystatechange", () => {
     const summary = written.length > 0 ? `Saved in ${names(written)}.` : "No write was confirmed.";
     const kept = ` Your input for ${names(columns.filter(draftOf))} is still here.`;
     result.prepend(written.length < plans.length ? notice("warn", summary, kept) : notice("ok", summary));
+    if (report.failure) result.prepend(element("div", { className: "form-error", role: "alert" }, notice("bad", `Not everything was saved. ${report.failure.message}`)));
     result.append(...report.warnings.map((warning) => notice("warn", warning)));
     editor.offerReview(form);
     await refresh(written);

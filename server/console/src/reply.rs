@@ -32,6 +32,8 @@ pub(crate) enum Reply {
     Redirect(Link, String),
     /// Data for a script.
     Json(serde_json::Value),
+    /// The same for an action that has failed after its first change. Its status is an error's.
+    Unfinished(serde_json::Value),
     /// A file to save: its name and its content.
     Csv(String, Vec<u8>),
 }
@@ -56,6 +58,9 @@ impl Reply {
             Self::Page(page) => page.into_response(context).await?,
             Self::Fragment(html) => ([(header::CONTENT_TYPE, HTML)], html).into_response(),
             Self::Json(value) => ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response(),
+            Self::Unfinished(value) => {
+                (StatusCode::CONFLICT, [(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+            }
             Self::Csv(name, content) => {
                 let disposition = [(header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\""))];
                 ([(header::CONTENT_TYPE, "text/csv; charset=utf-8")], disposition, content).into_response()

@@ -121,6 +121,28 @@ fn a_failure_in_one_environment_names_it() {
 }
 
 #[test]
+fn a_save_that_fails_after_its_first_write_is_an_error_that_names_what_was_written() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut ann = Person::add(&server, "ann".into());
+    let path = "secret/dev/wiki";
+    let mut whole = create(&mut root, path);
+    whole["MORE"] = json!("more");
+
+    // Both rest on the first version, so the edit overtakes the whole value.
+    let edit = format!(r#"path={path}%26field.0="NOTE"%26action.0=set%26format.0=text%26value.0=new%26reviewed=1:1"#);
+    let whole = format!("path={path}%26json={whole}%26reviewed=1:1");
+    let form = [("environment", edit.as_str()), ("environment", whole.as_str())];
+    let report: Value = serde_json::from_str(&ann.submit("secret-save", &form).err().unwrap()).unwrap();
+
+    assert_eq!(report["written"], json!([path]));
+    assert_eq!(report["warnings"], json!([]));
+    assert!(text(&report["failure"]["message"]).contains(path), "{report}");
+    let values = stored(&mut ann, path);
+    assert!(values["NOTE"] == "new" && values.get("MORE").is_none(), "{values}");
+}
+
+#[test]
 fn the_promotion_of_a_version_with_a_broken_reference_is_refused() {
     let server = Server::dev();
     let mut root = server.client();

@@ -25,8 +25,18 @@ const ENVIRONMENTS_MAX: usize = 200;
 struct Report {
     /// The paths of the secrets that were saved.
     written: Vec<String>,
-    /// The server's warnings, and the failures that came after the first write.
+    /// The server's warnings about them.
     warnings: Vec<String>,
+    /// The failure that came after the first write. With one, the response has the status of an error.
+    failure: Option<Interruption>,
+}
+
+/// The failure that has ended a save.
+#[derive(Serialize)]
+struct Interruption {
+    /// The code of the API, or empty.
+    code: String,
+    message: String,
 }
 
 pub(super) async fn save(context: &Context) -> Outcome {
@@ -62,12 +72,12 @@ pub(super) async fn save(context: &Context) -> Outcome {
         if report.written.is_empty() {
             return Err(explain(failure));
         }
-        report.warnings.push(failure.message);
+        report.failure = Some(Interruption { code: failure.code, message: crate::view::prose(failure.message) });
     }
     report.warnings = report.warnings.iter().map(crate::view::prose).collect();
     let others = context.with_warnings(String::new());
     report.warnings.extend((!others.is_empty()).then(|| others.trim_start().to_owned()));
-    Ok(Reply::Json(json!(report)))
+    Ok(if report.failure.is_some() { Reply::Unfinished(json!(report)) } else { Reply::Json(json!(report)) })
 }
 
 /// Sends all edits as one batch, and then the whole values. It stops at the first failure.
