@@ -56,6 +56,7 @@ class Cluster:
         self.addresses: list[str] = []
         self.node_ports: list[int] = []
         self.pids: list[int] = []
+        self.unseal_key = ""
 
     def start_node(self, command: str, port: int, join_token: str = "") -> None:
         (self.home / "input").write_text(join_token)
@@ -213,7 +214,8 @@ def start_vault(cluster: Cluster, binary: Path, nodes: int) -> None:
         if node == 0:
             keys = json.loads(cluster.run("operator init -key-shares=1 -key-threshold=1 -format=json"))
             cluster.variables["KEYWARD_TOKEN"] = keys["root_token"]
-            unseal = f"sys/unseal key={keys['unseal_keys_b64'][0]}"
+            [cluster.unseal_key] = keys["unseal_keys_b64"]
+        unseal = f"sys/unseal key={cluster.unseal_key}"
         cluster.wait_for(lambda: cluster.attempt(f"write -address={cluster.addresses[-1]} {unseal}").returncode == 0)
         cluster.wait_for(lambda: cluster.attempt(f"read -address={cluster.addresses[-1]} sys/mounts").returncode == 0)
     device = {"type": "file", "options": {"file_path": str(cluster.home / "audit.log")}}

@@ -60,6 +60,10 @@ def repeat(job: Job) -> Jobs:
     return lambda: job
 
 
+def empty(node: Node, size: int) -> None:
+    """A scene for rows that must not leave their data on the node that most rows share."""
+
+
 def variables(count: int) -> dict[str, str]:
     return {f"SERVICE{number}_PASSWORD": secrets.token_hex(16) for number in range(count)}
 
@@ -159,13 +163,13 @@ def edit(path: str, data: dict[str, str]) -> dict[str, Any]:
     return {"op": "edit", "uri": uri(path), "variables": {name: {"value": value} for name, value in data.items()}}
 
 
-def bulk(node: Node, *operations: dict[str, Any], force: bool = False) -> Request:
+def bulk(node: Node, *operations: dict[str, Any], **options: object) -> Request:
     """The status is 200 even if an operation has failed."""
 
     def has_done_all(body: Any) -> bool:
         return [result["status"] for result in body["results"]] == ["done"] * len(operations)
 
-    return node.post("bulk", {"operations": operations, "force": force}, has_done_all)
+    return node.post("bulk", {"operations": operations} | options, has_done_all)
 
 
 def edited_secret(node: Node, size: int) -> str:

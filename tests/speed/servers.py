@@ -82,6 +82,7 @@ class Node:
     def __init__(self, stack: contextlib.ExitStack, binary: Path, keyward: Path) -> None:
         self.stack = stack
         self.binary = binary
+        self.keyward = keyward
         self.is_vault = is_vault(binary)
         cluster = Cluster(stack, str(binary), keyward, [])
         # Without these, an AWS login would look for credentials outside this machine.
@@ -99,6 +100,7 @@ class Node:
         [self.pid] = cluster.pids
         [self.address] = cluster.addresses
         self.root = cluster.variables["KEYWARD_TOKEN"]
+        self.unseal_key = cluster.unseal_key
         self.authority = self.home / cluster.variables["KEYWARD_CACERT"]
         self.connections: list[HTTPConnection] = []
         self.connection = self.connect()
@@ -198,13 +200,21 @@ class Node:
         return self.program([str(self.binary), *shlex.split(arguments)], expect, **options)
 
     def program(
-        self, words: list[str], expect: Expectation, *, text: str = "", status: int = 0, token: str | None = None
+        self,
+        words: list[str],
+        expect: Expectation,
+        *,
+        text: str = "",
+        status: int = 0,
+        token: str | None = None,
+        folder: Path | None = None,
+        variables: dict[str, str] | None = None,
     ) -> Callable[[], bytes]:
         def run() -> bytes:
             result = subprocess.run(
                 words,
-                cwd=self.home,
-                env=self.variables(token),
+                cwd=folder or self.home,
+                env=self.variables(token) | (variables or {}),
                 input=text.encode(),
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -230,6 +240,9 @@ class Node:
         """A closed connection opens again with its next request."""
         for connection in self.connections:
             connection.close()
+        self.stop_clients()
+
+    def stop_clients(self) -> None:
         while self.clients:
             with self.clients.pop() as client:
                 client.kill()

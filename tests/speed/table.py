@@ -10,6 +10,7 @@ import argparse
 import dataclasses
 import importlib
 import json
+import os
 import re
 import resource
 import signal
@@ -27,7 +28,10 @@ from results import Line, judge, print_head, print_line, print_rankings  # noqa:
 from rounds import Table  # noqa: E402
 from rows import ROWS  # noqa: E402
 
-SUBJECTS = ["kv", "keys", "access", "logins", "certificates", "databases", "native", "commands", "libraries", "team"]
+SUBJECTS = """
+    kv keys access logins providers factors certificates acme databases aws native outcomes calls commands projects
+    libraries team team_file approvals moves
+""".split()
 
 
 def main() -> None:
@@ -54,6 +58,9 @@ def main() -> None:
     if arguments.smallest:
         rows = [dataclasses.replace(row, sizes=row.sizes[:1]) for row in rows]
     vault = next(filter(is_vault, arguments.others), None)
+    if vault:
+        # Some rows migrate from it.
+        os.environ["KEYWARD_VAULT"] = str(vault)
     builds = [arguments.keyward, *(binary for binary in arguments.others if binary != vault)]
 
     lines: list[Line] = []

@@ -1,43 +1,10 @@
 """Database accounts and their leases, with a real PostgreSQL, whose own time does not count."""
 
 import functools
-import os
-import shutil
-import signal
-import subprocess
-import tempfile
-from pathlib import Path
 
-from compare import Failure, free_port
+from counterparts import PASSWORD, postgres
 from rows import Job, Jobs, repeat, row
 from servers import Node, wait_until
-
-PASSWORD = "made-up"
-
-
-@functools.cache
-def postgres(node: Node) -> int:
-    """Starts a server for this node, and returns its port."""
-    debian = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
-    program = os.environ.get("KEYWARD_POSTGRES_17") or shutil.which("postgres") or debian
-    if not program:
-        raise Failure("PostgreSQL is not installed")
-
-    # PostgreSQL refuses to run as root, and another user may be unable to reach the cache.
-    home = Path(node.stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-")))
-    user = "nobody" if os.getuid() == 0 else None
-    (home / "password").write_text(PASSWORD)
-    if user:
-        shutil.chown(home, user)
-        program = debian or program
-    initialize = [Path(program).with_name("initdb"), *"-D data -U admin -A scram-sha-256 --pwfile=password -N".split()]
-    subprocess.run(initialize, cwd=home, user=user, check=True, capture_output=True)
-
-    port = free_port()
-    command = [program, *f"-D data -F -h 127.0.0.1 -p {port} -k {home}".split()]
-    server = node.stack.enter_context(subprocess.Popen(command, cwd=home, user=user, stderr=subprocess.DEVNULL))
-    node.stack.callback(server.send_signal, signal.SIGQUIT)
-    return port
 
 
 @functools.cache

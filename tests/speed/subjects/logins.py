@@ -2,18 +2,13 @@
 
 import base64
 import json
-import os
 import secrets
-import shutil
-import subprocess
 import time
 
-from compare import Failure, free_port
+from counterparts import PASSWORD, slapd
 from mocks import serve
 from rows import Job, Jobs, jwt, labels, policies, public_key, repeat, row, tool
 from servers import Node, Request, wait_until
-
-PASSWORD = "a made-up password"
 
 
 def login(node: Node, path: str, body: dict[str, str], **options: object) -> Request:
@@ -100,32 +95,11 @@ def _(node: Node, size: int) -> Jobs:
     return repeat(login(node, f"{mount}/login", {}, connection=connection))
 
 
-def slapd(node: Node, groups: int) -> str:
-    """Starts a directory in which Ann is a member of each group, and returns its URL."""
-    program = shutil.which("slapd", path=f"{os.environ['PATH']}:/usr/sbin")
-    if not program:
-        raise Failure("slapd is not installed")
-
-    data = node.home / node.name()
-    data.mkdir()
-    schemas = "include /etc/ldap/schema/core.schema\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\n"
-    settings = node.file(f"{schemas}database mdb\nsuffix o=shop\ndirectory {data}\n")
-    entries = ["dn: o=shop\nobjectClass: organization\no: shop\n"]
-    entries += [f"dn: cn=ann,o=shop\nobjectClass: person\ncn: ann\nsn: Example\nuserPassword: {PASSWORD}\n"]
-    for name in labels(groups):
-        entries += [f"dn: cn={name},o=shop\nobjectClass: groupOfNames\ncn: {name}\nmember: cn=ann,o=shop\n"]
-    tool(node, f"{program} -T add -q -f {settings} -l {node.file('\n'.join(entries))}")
-
-    url = f"ldap://127.0.0.1:{free_port()}"
-    server = node.stack.enter_context(subprocess.Popen([program, "-d", "0", "-f", settings, "-h", url]))
-    node.stack.callback(server.kill)
-    return url
-
-
 @row("login: LDAP", "groups", 7, 70)
 def _(node: Node, size: int) -> Jobs:
     mount = node.auth_mount("ldap")
-    node.post(f"{mount}/config", {"url": slapd(node, size), "userdn": "o=shop", "groupdn": "o=shop"})()
+    url = f"ldap://127.0.0.1:{slapd(node, size)}"
+    node.post(f"{mount}/config", {"url": url, "userdn": "o=shop", "groupdn": "o=shop"})()
     node.post(f"{mount}/groups/label{size - 1}", {"policies": "reader"})()
     request = node.post(f"{mount}/login/ann", {"password": PASSWORD}, '"reader"', token="")
     wait_until(request)

@@ -3,6 +3,7 @@
 import base64
 import functools
 import hashlib
+import itertools
 import json
 import secrets
 import time
@@ -240,7 +241,8 @@ def activate(node: Node, changes: list[dict[str, Any]]) -> None:
 def rules(node: Node, size: int) -> dict[str, Any]:
     """Adds rules, and returns the `auth` of a token that one of them lets read `RULED`."""
     node.post(f"secret/data/{RULED}", {"data": variables(7)})()
-    activate(node, [rule(number) for number in range(size)])
+    for numbers in itertools.batched(range(size), 1000):
+        activate(node, [rule(number) for number in numbers])
     return token(node, ["app0"])
 
 

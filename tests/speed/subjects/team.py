@@ -8,11 +8,11 @@ from typing import Any
 
 from company.browser import Browser
 from compare import Failure
+from people import approve, entry, person
 from rows import Jobs, bulk, edit, own_row, repeat, uri, variables
 from servers import Node, Request
 
 KEY = "SERVICE0_PASSWORD"
-PASSWORD = "a made-up password"
 VARIABLES = 30
 EDITS = 30
 SECRETS = ("secrets", 100, 1000)
@@ -31,18 +31,6 @@ class Team:
         if not self.untouched:
             raise Failure("so many rounds need more secrets than the team has")
         return self.untouched.pop()
-
-
-def person(node: Node, name: str, **settings: object) -> str:
-    invitation = node.post("sys/people", {"name": name} | settings).data()["invitation"]
-    node.post("sys/invitation", {"password": PASSWORD}, token=invitation)()
-    return str(
-        node.post(f"auth/userpass/login/{name}", {"password": PASSWORD}, token="").json()["auth"]["client_token"]
-    )
-
-
-def entry(who: str, level: str, path: str) -> dict[str, str]:
-    return {"who": who, "level": level, "path": path}
 
 
 @functools.cache
@@ -180,14 +168,12 @@ def _(node: Node, size: int) -> Jobs:
 def _(node: Node, size: int) -> Jobs:
     people = team(node, size)
 
-    def approve(asker: str) -> None:
+    def ask(asker: str) -> None:
         wanted = {"uri": uri(people.take_secret()), "purpose": "timing", "reason": "a measurement"}
-        path = "sys/approvals/" + node.post("sys/access-requests", wanted, token=asker).data()["id"]
-        shown = node.get(path, "sha256", token=people.administrator).data()
-        node.post(f"{path}/approve", {"sha256": shown["sha256"]}, "approved", token=people.administrator)()
+        approve(node, node.post("sys/access-requests", wanted, token=asker).data()["id"], people.administrator)
 
     # One person may ask only a few times.
-    return lambda: functools.partial(approve, person(node, node.name()))
+    return lambda: functools.partial(ask, person(node, node.name()))
 
 
 def start(node: Node, size: int) -> Request:
