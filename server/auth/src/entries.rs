@@ -78,8 +78,8 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + '
     fn harm(&self, _: &mut Draft<'_>, _mount: Id, _name: &str) -> Result<Option<String>, Refusal> {
         Ok(None)
     }
-    /// Returns the rights that it newly gives to callers whom it does not name. Unlike [`Self::harm`], this may be meant,
-    /// so it stops only a guarded write, and no login.
+    /// Returns the rights that it newly gives to callers whom it does not name. Unlike [`Self::harm`], this may be
+    /// meant, so it stops only a guarded write, and no login.
     fn exposure(&self, _before: Option<&Self>, _name: &str) -> Option<Finding> {
         None
     }
