@@ -602,8 +602,8 @@ pub struct Reader {
     /// Whether its clients also report that they have the new version.
     #[serde(default)]
     pub moved: bool,
-    /// True if each of its tokens that read the old version in the last ten minutes has read the new one since. A
-    /// caller may then complete the rotation without a wait for this reader.
+    /// True if each of its tokens that read the old version did so only once, and has read the new one since. A caller
+    /// may then complete the rotation without a wait for this reader.
     #[serde(default)]
     pub left: bool,
 }

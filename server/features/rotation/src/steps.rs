@@ -21,8 +21,8 @@ use crate::target::{Right, kv};
 use crate::usage;
 
 const WAIT: &str = "wait, or use `force` with a reason";
-const WAIT_AFTER_READ: &str = "a read counts as a use for 10 minutes, or until the same token fetches the new value, \
-                               so wait, or use `force` with a reason";
+const WAIT_AFTER_READ: &str =
+    "a read counts as a use for 10 minutes, so wait that long after the last one, or use `force` with a reason";
 
 /// The terms of a step. Those that its route does not take have their defaults.
 #[derive(Debug, Default)]

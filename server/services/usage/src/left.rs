@@ -1,11 +1,11 @@
 //! Decides that a subject has left a replaced value, although it has just read it.
 //!
-//! Instances share their subject, so one later read proves nothing. But each instance that logs in has its own token. A
-//! token that was created is often given to several programs, so each of its reads may be that of another program.
+//! Instances share their subject, and can share a token, so a later read may be that of another one. Only a token that
+//! has read the value once has given it to one program. No number of later reads shows that a second one has left.
 
 use std::collections::BTreeMap;
 
-use keyward_api::rotations::{READ_IS_USE_S, Reader};
+use keyward_api::rotations::Reader;
 use keyward_core::audit::origins::OriginRef;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{SeenKeys, Version};
 use crate::table::Total;
-use crate::users::evidence_of_read;
-use crate::{Evidence, OldValue, cluster};
+use crate::{OldValue, cluster};
 
 /// The reads of one version with one token, on one node.
 #[derive(Serialize, Deserialize)]
@@ -42,8 +41,6 @@ impl OldValue<'_> {
         successor: u64,
         replaced: Timestamp,
     ) -> Result<(), Refusal> {
-        // The time is taken first, so that no read stops counting while the members answer.
-        let since = worker.app.barrier.now().plus_seconds(-READ_IS_USE_S);
         let Some(all) = Box::pin(cluster::token_reads(worker, self.key)).await? else { return Ok(()) };
 
         let mut subjects = BTreeMap::<&str, BTreeMap<Option<OriginRef>, TokenHistory<'_>>>::new();
@@ -58,21 +55,17 @@ impl OldValue<'_> {
 
         for reader in readers {
             let Some(tokens) = subjects.get(reader.subject.as_str()) else { continue };
-            let may_be_shared = evidence_of_read(worker, &reader.subject)? == Evidence::TokenRead;
-            let mut recent = tokens.values().filter(|history| history.old.iter().any(|read| read.last_read >= since));
-            reader.left = recent.all(|history| history.has_left(may_be_shared));
+            let mut holding = tokens.values().filter(|history| !history.old.is_empty()).peekable();
+            reader.left = holding.peek().is_some() && holding.all(TokenHistory::has_left);
         }
         Ok(())
     }
 }
 
 impl TokenHistory<'_> {
-    fn has_left(&self, may_be_shared: bool) -> bool {
-        let is_repeated = |old: &&Total| {
-            self.new.iter().any(|new| new.last_read >= old.last_read && covers(new.version, old.version))
-        };
-        let number = |reads: &[&Total]| reads.iter().map(|total| total.reads).fold(0, u64::saturating_add);
-        self.old.iter().all(is_repeated) && (!may_be_shared || number(&self.new) >= number(&self.old))
+    fn has_left(&self) -> bool {
+        let [old] = self.old.as_slice() else { return false };
+        old.reads == 1 && self.new.iter().any(|new| new.last_read >= old.last_read && covers(new.version, old.version))
     }
 }
 

@@ -237,7 +237,7 @@ impl User {
 }
 
 /// The meaning of a subject's read, if it has read no later value.
-pub(crate) fn evidence_of_read(worker: &Worker, subject: &str) -> Result<Evidence, Refusal> {
+fn evidence_of_read(worker: &Worker, subject: &str) -> Result<Evidence, Refusal> {
     let parties = names::find(worker, subject)?;
     if parties.iter().any(|party| party.kind == Kind::Machine && !party.removed) {
         return Ok(Evidence::MachineRead);

@@ -68,7 +68,6 @@ fn a_reader_that_has_fetched_the_new_value_is_not_waited_for() {
             let machine = root.machine(false).await;
             let token = root.token("job", &[("data/app", "read")]).await;
             let readers = [root, Caller(root.0, &machine), Caller(root.0, &token)];
-            readers[1].read("").await;
             for reader in readers {
                 reader.read("").await;
             }
@@ -110,21 +109,27 @@ fn each_login_of_a_machine_must_fetch_the_new_value() {
 }
 
 #[test]
-fn a_token_that_programs_may_share_must_repeat_each_of_its_reads() {
-    with_secret(async |root, clock| {
-        let token = root.token("web", &[("data/app", "read")]).await;
-        let web = Caller(root.0, &token);
-        for _ in 0..2 {
-            web.read("").await;
-        }
-        root.start(json!({ "auto_promote": true })).await;
-        root.wait(clock, 10).await;
+fn instances_that_share_a_token_keep_the_ten_minutes() {
+    for is_machine in [true, false] {
+        with_secret(async |root, clock| {
+            let token =
+                if is_machine { root.machine(false).await } else { root.token("web", &[("data/app", "read")]).await };
+            let web = Caller(root.0, &token);
+            for _ in 0..2 {
+                web.read("").await;
+            }
+            root.start(json!({ "auto_promote": true })).await;
+            root.wait(clock, 10).await;
 
-        web.read("").await;
-        assert_eq!(root.step("complete", json!({})).await["code"], CONFLICT);
-        web.read("").await;
-        assert_eq!(root.step("complete", json!({})).await["state"], "completed");
-    });
+            // All of these reads may be those of one instance.
+            for _ in 0..3 {
+                web.read("").await;
+                assert_eq!(root.step("complete", json!({})).await["code"], CONFLICT);
+            }
+            root.wait(clock, 601).await;
+            assert_eq!(root.step("complete", json!({})).await["state"], "completed");
+        });
+    }
 }
 
 #[test]

@@ -119,7 +119,7 @@ pub(super) fn obstacles(rotation: &Rotation) -> Vec<String> {
 /// The flag that waits for the obstacles, with the time that a recent read needs.
 pub(super) fn advice_to_wait(rotation: &Rotation) -> &'static str {
     if rotation.usage.as_ref().is_some_and(Usage::has_recent_reader) {
-        "a read counts as a use for 10 minutes, or until the same token fetches the new value; to wait: -wait=11m"
+        "a read counts as a use for 10 minutes; to wait for that: -wait=11m"
     } else {
         "to wait: -wait=DURATION"
     }
