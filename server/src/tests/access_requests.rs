@@ -7,7 +7,7 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
 use super::notifications::{Receiver, deliver, with_loopback};
-use crate::testing::{execute_request, on_a_node, records, request_with, send_request};
+use crate::testing::{execute_request, on_a_node, on_a_node_with, records, request_with, send_request};
 
 const URI: &str = "keyward+kv2://secret/prod/db";
 const READS: &str = r#"path "secret/data/prod/*" { capabilities = ["read"] }"#;
@@ -266,6 +266,23 @@ fn a_request_for_a_role_of_a_hidden_mount_can_be_approved() {
             assert_eq!([&grant["data"]["action"], &grant["data"]["uri"]], [action, uri], "{grant}");
         }
     });
+}
+
+#[test]
+fn an_approver_who_lacks_only_a_second_factor_sees_what_she_will_give() {
+    on_a_node_with(
+        |config| config.enforcement.strict = true,
+        async |worker, _| {
+            let [root, _, job] = callers(worker).await;
+            root.post("sys/mounts/pg", json!({ "type": "database" })).await;
+            root.set_policy("roles", r#"path "pg/creds/*" { capabilities = ["read"] }"#).await;
+            let bob = root.user("bob", "roles,approves").await;
+
+            let shown = bob.show(&job.ask(json!({ "uri": "keyward+kv2://pg/creds/job" })).await).await;
+            assert_eq!(shown["needs_mfa"], true, "{shown}");
+            assert_eq!(shown["summary"], "get credentials from keyward+db://pg/job once within 15m");
+        },
+    );
 }
 
 #[test]

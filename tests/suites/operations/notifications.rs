@@ -76,14 +76,13 @@ fn a_job_waits_for_a_person_who_hears_of_its_request() {
     run("root", "notifications delete team", 0);
     run("root", "notifications list", 2);
 
-    // The job cannot look up any of these mounts.
+    // The job cannot look up any of these mounts. Without an action, the server finds the role at the approval.
     for (name, summary) in [
-        ("database/creds/app", "get credentials from keyward+db://database/app "),
-        // The server decides at the approval whether this role is static.
+        ("database/creds/app", "read keyward+kv2://database/creds/app "),
         ("database/app", "read keyward+kv2://database/app "),
         ("pg/app -action=issue_lease", "get credentials from keyward+db://pg/app "),
         ("pg/creds/app -action=issue_lease", "get credentials from keyward+db://pg/app "),
-        ("pg/static-creds/app", "read keyward+db://pg/app "),
+        ("pg/static-creds/app", "read keyward+kv2://pg/static-creds/app "),
         ("secret/creds/app", "read keyward+kv2://secret/creds/app "),
     ] {
         let shown = run(&job, &format!("access request {name} -field=summary"), 0);

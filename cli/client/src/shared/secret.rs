@@ -221,26 +221,17 @@ pub(crate) fn with_scheme(scheme: &str, name: &str) -> String {
     }
 }
 
-/// The URI of the database role that `name` may mean, if the token cannot look up the type of its mount. A name
-/// without a route, such as `database/job`, counts only if the caller `expects_role`.
-pub(crate) fn possible_role(client: &Client, name: &str, uri: &SecretUri, expects_role: bool) -> Option<SecretUri> {
+/// The URI of a role at a mount that the token cannot look up, for a caller who names the action `issue_lease`. The
+/// server refuses that action for the URI of a KV secret.
+pub(crate) fn role_of_lease(client: &Client, name: &str, uri: &SecretUri) -> Option<SecretUri> {
     // A URI states its engine.
     if name.contains("://") {
         return None;
     }
 
     let text = uri.to_string();
-    let path = uri.stored_path();
     let rest = text.strip_prefix(OWN)?;
-    let may_be_role = match path.split_once('/') {
-        Some(("creds" | "roles" | "static-creds" | "static-roles", role)) => !role.contains('/'),
-        Some(_) => false,
-        None => expects_role,
-    };
-    if !may_be_role {
-        return None;
-    }
-    let is_hidden = client.plain().get(&format!("{MOUNT_LOOKUP}{}/{path}", uri.mount()), &[]).is_err();
+    let is_hidden = client.plain().get(&format!("{MOUNT_LOOKUP}{}/{}", uri.mount(), uri.stored_path()), &[]).is_err();
     if is_hidden { read(&with_scheme(OWN_DATABASE, rest)) } else { None }
 }
 

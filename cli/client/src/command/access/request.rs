@@ -156,10 +156,8 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let handles = wait_s.map(|_| Handles::of(session, show_handle)).transpose()?;
     let client = session.client()?.plain();
     let mut uri = arguments.parts.uri_at(&client, &arguments.name)?;
-    let expects_role = action == Some(secret::ISSUE_LEASE);
-    // `creds` and `roles` are also common names of a KV folder. In doubt, the server finds the role for the approver.
-    if (expects_role || uri.mount() == "database" || uri.stored_path().starts_with("static-"))
-        && let Some(role) = secret::possible_role(&client, &arguments.name, &uri, expects_role)
+    if action == Some(secret::ISSUE_LEASE)
+        && let Some(role) = secret::role_of_lease(&client, &arguments.name, &uri)
     {
         uri = role;
     }

@@ -171,7 +171,9 @@ fn judge(context: &Context<'_>, caller: &Person, stored: &Access) -> Result<(Acc
     let meant = if stored.stage == Stage::Pending { meant::terms(context.worker, &stored.wanted)? } else { None };
     let access = Access { wanted: meant.unwrap_or_else(|| stored.wanted.clone()), ..stored.clone() };
     let standing = check_approver(context, caller, &access);
-    Ok((if standing.is_ok() { access } else { stored.clone() }, standing))
+    // A second factor is asked for last, and the approval that follows it repeats the hash of what was shown before.
+    let has_access = standing.as_ref().err().is_none_or(|it| it.parts().code == Problem::STEP_UP_REQUIRED.code);
+    Ok((if has_access { access } else { stored.clone() }, standing))
 }
 
 /// Notes of administration do not matter here: the approver gives away only an access that she has herself.
