@@ -9,7 +9,7 @@
 use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use keyward_model::{Change, Clock, Command, Entropy, Id, Outcome, StateSum, Table, TimeBudget, Timestamp};
@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     /// When the barrier was last sealed, or else created, in Unix seconds.
     sealed_s: AtomicI64,
     pipeline: Mutex<Pipeline>,
+    /// Set from a failed attempt to lock `pipeline` until the next successful one. It is only a hint.
+    is_held_long: AtomicBool,
     pub(crate) drained: Notify,
 }
 
@@ -78,8 +80,9 @@ impl Barrier {
         keys: Arc<KeySlot>,
     ) -> Self {
         let sealed_s = AtomicI64::new(clock.now().seconds());
-        let shared =
-            Shared { node, clock, entropy, keys, sealed_s, pipeline: Mutex::default(), drained: Notify::new() };
+        let pipeline = Mutex::default();
+        let is_held_long = AtomicBool::new(false);
+        let shared = Shared { node, clock, entropy, keys, sealed_s, pipeline, is_held_long, drained: Notify::new() };
         Self { shared: Arc::new(shared), tenant: Tenant::DEFAULT, tenant_keys: None, generations }
     }
 
@@ -358,16 +361,26 @@ impl Barrier {
 
     /// Locks the pipeline. While another thread decides a long write, this one goes on serving its reads.
     pub(crate) async fn lock(&self) -> MutexGuard<'_, Pipeline> {
-        if let Some(pipeline) = self.shared.pipeline.try_lock_for(LOCK_BLOCK_MAX) {
-            return pipeline;
-        }
         loop {
-            // Boxed, so that the timer does not enlarge the future of every write.
-            Box::pin(tokio::time::sleep(LOCK_RETRY_INTERVAL)).await;
-            if let Some(pipeline) = self.shared.pipeline.try_lock() {
+            if let Some(pipeline) = self.try_lock() {
                 return pipeline;
             }
+            // Boxed, so that the timer does not enlarge the future of every write.
+            Box::pin(tokio::time::sleep(LOCK_RETRY_INTERVAL)).await;
         }
+    }
+
+    /// While the lock changes hands, a repeated attempt queues like a new one, or new writes could overtake it forever.
+    /// While one write keeps the lock, no attempt blocks, or the waits of many writes would add up on a thread.
+    fn try_lock(&self) -> Option<MutexGuard<'_, Pipeline>> {
+        let Shared { pipeline, is_held_long, .. } = &*self.shared;
+        let guard = if is_held_long.load(Ordering::Relaxed) {
+            pipeline.try_lock()
+        } else {
+            pipeline.try_lock_for(LOCK_BLOCK_MAX)
+        };
+        is_held_long.store(guard.is_none(), Ordering::Relaxed);
+        guard
     }
 
     /// Like [`Barrier::lock`], for a caller that cannot await.
