@@ -319,7 +319,7 @@ fn the_previous_release_gets_an_edit_that_it_understands() {
 }
 
 #[test]
-fn a_server_without_the_check_of_projects_gets_the_write_and_the_writer_is_told() {
+fn a_server_without_the_check_of_projects_gets_every_write_and_only_a_risky_one_has_a_warning() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("keyward.env"), "*=secret/shop").unwrap();
     let run = |server: &Responder, line: &str| {
@@ -332,11 +332,16 @@ fn a_server_without_the_check_of_projects_gets_the_write_and_the_writer_is_told(
         let done = json!({"results": [{"status": "done", "version": 4}]});
         responder(json!({"keyward_version": "0.22.0"})).once(bulk, 400, problem).on(bulk, 200, done)
     };
-    for line in ["set A=1", "kv patch secret/shop A=1"] {
+    for (line, is_risky) in [
+        ("set A=1", false),
+        ("set A=${B}", true),
+        ("kv patch secret/shop A=1", false),
+        ("kv patch secret/shop A=${B}", true),
+    ] {
         for server in [responder(json!({"version": "1.20.0"})), rejecting("UNKNOWN_FIELD")] {
             let server = server.on("PATCH /v1/secret/data/shop", 200, envelope(&json!({"version": 4})));
             let warning = run(&server, line).expect(0).err;
-            assert!(warning.contains("could not check that `run` still starts"), "{line}: {warning}");
+            assert_eq!(warning.contains("could not check that `run` still starts"), is_risky, "{line}: {warning}");
         }
     }
 

@@ -129,7 +129,7 @@ pub(crate) fn write(
         response => response?,
     };
     let mut warnings: Vec<String> = keyward_api::parse(&response["warnings"]).unwrap_or_default();
-    if lines::maps(session, secret.name()) {
+    if lines::may_stop_a_start(&update::to_edit(changes).into()) && lines::maps(session, secret.name()) {
         warnings.push(lines::NO_CHECK.to_owned());
     }
     Ok(OperationResult {

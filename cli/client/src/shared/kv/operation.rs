@@ -79,6 +79,7 @@ pub(crate) fn post(client: &Client, mut request: BulkRequest) -> Result<BulkResp
 
     if has_projects
         && request.projects.is_empty()
+        && request.operations.iter().any(lines::may_stop_a_start)
         && let Some(first) = response.results.first_mut()
     {
         first.warnings.push(lines::NO_CHECK.to_owned());
@@ -127,7 +128,8 @@ pub(crate) fn findings_with(
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
-/// With `projects`, a failure that the write would not repeat is a finding, and a server without the check a warning.
+/// With `projects`, a failure that the write would not repeat is a finding. A server without the check gives a
+/// warning for a change that may stop a start.
 pub(crate) fn preview(
     client: &Client,
     projects: &[ProjectLines],
@@ -143,7 +145,7 @@ pub(crate) fn preview(
         if has_dry_run {
             previews.extend(preview_batch(client, projects, batch, warnings)?);
         } else {
-            note_no_check(projects, warnings);
+            note_no_check(projects, &batch, warnings);
             previews.extend(batch.iter().map(|_| None));
         }
     }
@@ -170,7 +172,7 @@ fn preview_batch(
         }
         // A node of the previous release has no check of projects, like Vault.
         Err(Error::Refused(refusal)) if refusal.is(Code::UNKNOWN_FIELD) => {
-            note_no_check(projects, warnings);
+            note_no_check(projects, &request.operations, warnings);
             Vec::new()
         }
         Err(error) if !projects.is_empty() => {
@@ -216,8 +218,9 @@ fn unchecked(cause: &str, may_pass: bool) -> Finding {
     if may_pass { finding.remedy("try again") } else { finding }
 }
 
-fn note_no_check(projects: &[ProjectLines], warnings: &mut Vec<String>) {
-    if !projects.is_empty() && !warnings.iter().any(|warning| warning == lines::NO_CHECK) {
+fn note_no_check(projects: &[ProjectLines], operations: &[BulkOperation], warnings: &mut Vec<String>) {
+    let is_risky = !projects.is_empty() && operations.iter().any(lines::may_stop_a_start);
+    if is_risky && !warnings.iter().any(|warning| warning == lines::NO_CHECK) {
         warnings.push(lines::NO_CHECK.to_owned());
     }
 }

@@ -5,8 +5,10 @@ use std::path::Path;
 use keyward_agent::run::{Mapping, Project, without_overridden};
 use keyward_api::Hidden;
 use keyward_api::applications::Pattern;
+use keyward_api::bulk_operations::BulkOperation;
 use keyward_api::outcome::{Finding, HarmKind};
 use keyward_api::projects::{ProjectLines, ProjectMapping, fit_one_request};
+use keyward_api::variables::VariableEdit;
 use keyward_model::text::printable;
 
 use super::{Files, find, nearest};
@@ -63,6 +65,22 @@ pub(crate) fn maps(session: &Session, secret: String) -> bool {
         && nearest()
             .and_then(|files| in_files(session, files, &[secret], &mut Vec::new()))
             .is_some_and(|projects| !projects.is_empty())
+}
+
+/// Returns true if an operation removes a variable or brings a value that may be a reference. Only such a one gets
+/// [`NO_CHECK`], because nobody reads a warning that comes with every write.
+pub(crate) fn may_stop_a_start(operation: &BulkOperation) -> bool {
+    let is_risky = |change: &VariableEdit| {
+        change.remove
+            || change.move_from.is_some()
+            || change.value.as_ref().is_some_and(|value| value.expose().get().contains('$'))
+    };
+    match operation {
+        BulkOperation::Edit(edit) => edit.variables.values().any(is_risky),
+        BulkOperation::Preview(write) => write.put.as_ref().is_some_and(|text| text.expose().contains('$')),
+        BulkOperation::Erase(erase) => erase.version.is_none(),
+        _ => false,
+    }
 }
 
 fn has_check(session: &Session) -> bool {
