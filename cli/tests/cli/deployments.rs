@@ -197,6 +197,20 @@ fn a_large_import_is_checked_for_the_secrets_that_the_project_maps() {
 }
 
 #[test]
+fn a_project_with_a_secret_for_each_variable_is_checked() {
+    let home = shop();
+    let lines: Vec<_> = (0..100).map(|number| format!("V{number}=secret/dev/other{number}#value")).collect();
+    let secrets: serde_json::Map<_, _> =
+        (0..100).map(|number| (format!("other{number}"), json!({"value": "v"}))).collect();
+    home.write("dev.json", &json!(secrets).to_string());
+    home.out("kv import secret/dev dev.json");
+    home.write("keyward.dev.env", &lines.join("\n"));
+
+    home.out("kv patch secret/dev/shop A=1");
+    assert!(breaks(&home, "kv patch secret/dev/shop URL=${B}").contains("`@expand=true`"));
+}
+
+#[test]
 fn a_value_that_makes_the_project_too_large_is_refused() {
     let home = shop();
     let lines: Vec<_> = (0..50).map(|number| format!("V{number}=secret/dev/shop#A")).collect();

@@ -12,11 +12,9 @@ use crate::Hidden;
 const PROJECTS_MAX: usize = 64;
 /// The pairs of a project and a change of one of its secrets, since each pair is one trial start.
 const PROJECT_CHECKS_MAX: usize = 64;
-/// The secrets of all projects of one request.
+/// The secrets of all projects of one request, each of which the server opens.
 const MAPPED_SECRETS_MAX: usize = 1024;
-/// The secrets of one project, each of which the server opens.
-const PROJECT_SECRETS_MAX: usize = 64;
-/// Its mappings with `*`, each of which takes a whole secret.
+/// The mappings of one project with `*`, each of which takes a whole secret.
 const PROJECT_STARS_MAX: usize = 16;
 
 /// A project in one environment.
@@ -27,7 +25,7 @@ const PROJECT_STARS_MAX: usize = 16;
 pub struct ProjectLines {
     /// The name by which findings call the environment.
     pub environment: Option<String>,
-    /// In the order in which they apply. They name at most 64 secrets, and at most 16 have no `key`.
+    /// In the order in which they apply. At most 16 have no `key`.
     pub mappings: Vec<ProjectMapping>,
     /// The lines `NAME:=value`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -70,8 +68,7 @@ impl ProjectLines {
     }
 
     fn is_within_limits(&self) -> bool {
-        let stars = self.mappings.iter().filter(|mapping| mapping.key.is_none());
-        stars.count() <= PROJECT_STARS_MAX && self.secrets().len() <= PROJECT_SECRETS_MAX
+        self.mappings.iter().filter(|mapping| mapping.key.is_none()).count() <= PROJECT_STARS_MAX
     }
 }
 

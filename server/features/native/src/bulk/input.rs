@@ -153,7 +153,7 @@ impl Batch {
         if !fit_one_request(&projects, &changed) {
             return Err(invalid(
                 "there are at most 64 `projects`, with 1024 secrets in all, and 64 pairs of a project and an operation \
-                 on one of its secrets; each has at most 64 secrets and 16 mappings without a key",
+                 on one of its secrets; each has at most 16 mappings without a key",
             ));
         }
 
