@@ -552,7 +552,7 @@ impl Request {
     }
 
     /// The harm that `Keyward-Force` lists, for a check that Vault's clients get too.
-    pub fn accepted_by_list(&self) -> Accepted {
+    pub(crate) fn accepted_by_list(&self) -> Accepted {
         listed_harm(&self.headers).unwrap_or_default()
     }
 

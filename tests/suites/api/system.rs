@@ -184,6 +184,8 @@ fn a_cluster_shares_its_quotas_and_reports_a_lost_member() {
     cluster.wait("the killed node is unhealthy", || {
         (await_state(&cluster, false)["servers"][&name]["healthy"] == false).then_some(())
     });
+    let misspelt = client.post("sys/storage/raft/remove-peer", &json!({"server_id": name, "force": "lockout"}));
+    assert!(misspelt.expect(400).text().contains("the kinds of harm are"));
     client.post("sys/storage/raft/remove-peer", &json!({"server_id": name})).expect(204);
     cluster.wait("two members", || {
         let response = cluster.query(follower, "sys/storage/raft/configuration")?;

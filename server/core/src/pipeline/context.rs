@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use keyward_api::outcome::Accepted;
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_planted::{Bug, is_active};
@@ -113,6 +114,19 @@ impl<'a> Context<'a> {
     /// The path is outside every mount.
     pub fn mount(&self) -> Result<&Arc<Mount>, Refusal> {
         self.permit.mount().ok_or_else(|| Refusal::NoRoute(self.request.path.clone()))
+    }
+
+    /// The harm that the caller names in the parameter `force` or in `Keyward-Force`, for a check on one of Vault's
+    /// paths that Vault's clients get too.
+    ///
+    /// # Errors
+    /// The parameter is neither a boolean nor a list of kinds and ids.
+    pub fn named_harm(&self) -> Result<Accepted, Refusal> {
+        let list = self.params.strings("force")?.unwrap_or_default().join(",");
+        let parsed = list.parse::<Accepted>();
+        let mut accepted = parsed.map_err(|unknown| Refusal::malformed(format!("`force` is invalid: {unknown}")))?;
+        accepted.add(&self.request.accepted_by_list());
+        Ok(accepted)
     }
 
     /// Checks that the mount, if any, is not temporarily closed to this request.

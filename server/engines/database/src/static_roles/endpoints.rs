@@ -128,18 +128,9 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
     Ok(ApiResponse::no_content().and_warn(warnings))
 }
 
-/// The harm that the caller names, in the parameter `force` or in the header. Both take `true` or a list.
-fn accepted_harm(context: &Context<'_>) -> Result<Accepted, Refusal> {
-    let list = context.params.strings("force")?.unwrap_or_default().join(",");
-    let parsed = list.parse::<Accepted>();
-    let mut accepted = parsed.map_err(|unknown| Refusal::malformed(format!("`force` is invalid: {unknown}")))?;
-    accepted.add(&context.request.accepted_by_list());
-    Ok(accepted)
-}
-
 /// A role whose users cannot be dropped is removed if the caller accepts that harm.
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let accepted = accepted_harm(context)?;
+    let accepted = context.named_harm()?;
     let mount = context.mount()?.id;
     let Some(mut locked) = Locked::open(context.worker, mount, name, context.audit()).await? else {
         return Ok(ApiResponse::no_content());
@@ -199,7 +190,7 @@ async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     }
 
     let in_use = Finding::new(HarmKind::InUse, format!("this could lock out clients of the former user of {name:?}"));
-    let mut accepted = accepted_harm(context)?;
+    let mut accepted = context.named_harm()?;
     if accepted.accepts(&in_use) {
         accepted.add(&Accepted::kinds([HarmKind::InUse]));
     }

@@ -61,6 +61,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         verb: "delete",
         fields: &[
             Field::text("server_id"),
+            Field::texts("force"),
             Field::text("dr_operation_token").harmless("Keyward has no disaster recovery secondaries"),
         ],
         handler: Handler::Async(|context, _| Box::pin(remove_peer(context))),
@@ -181,7 +182,8 @@ async fn remove_peer(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Some(id) = id else { return Err(Refusal::malformed("no server id provided")) };
 
     // The quorum is guarded for Vault's clients too.
-    remove(context, number(context, &id)?, &context.request.accepted_by_list()).await
+    let accepted = context.named_harm()?;
+    remove(context, number(context, &id)?, &accepted).await
 }
 
 fn milliseconds(count: u64) -> String {
