@@ -139,3 +139,29 @@ fn an_erasure_in_an_external_store_changes_nothing_until_it_is_approved() {
         assert_eq!(data("legacy/data/app?version=1").await, Value::Null);
     });
 }
+
+#[test]
+fn a_write_needs_force_while_the_store_of_another_mapped_secret_is_down() {
+    with_external_store(async |worker, store| {
+        store.post("secret/data/mail", r#"{"data":{"HOST":"mail"}}"#);
+        let mappings = json!([{ "name": "", "secret": "secret/shop" }, { "name": "", "secret": "legacy/mail" }]);
+        let set = async |path: &str, port: &str, force: Value| {
+            let edit = json!({ "op": "edit", "uri": path, "variables": { "PORT": { "value": port } } });
+            let request = json!({ "operations": [edit], "projects": [{ "mappings": mappings }], "force": force });
+            post(worker, "bulk", &request).await
+        };
+        assert_eq!(set("secret/shop", "80", json!(false)).await.1["results"][0]["version"], 1);
+
+        store.stop();
+        let (status, refusal) = set("secret/shop", "81", json!(false)).await;
+        let finding = &refusal["findings"][0];
+        assert_eq!(
+            (status, &finding["kind"], &finding["remedy"]),
+            (409, &json!("breaks"), &json!("try again")),
+            "{refusal}"
+        );
+
+        assert_eq!(set("secret/unmapped", "81", json!(false)).await.1["results"][0]["version"], 1);
+        assert_eq!(set("secret/shop", "82", json!(["breaks"])).await.1["results"][0]["version"], 2);
+    });
+}
