@@ -8,6 +8,16 @@ use serde_json::Value;
 
 use crate::error::Code;
 
+/// The events that hand out a value or a credential.
+const DISCLOSURES: [EventKind; 6] = [
+    EventKind::SecretPermit,
+    EventKind::GrantUsed,
+    EventKind::BreakGlassRead,
+    EventKind::LeaseIssued,
+    EventKind::KeyExported,
+    EventKind::WrapIssued,
+];
+
 /// A record of any release. A member that is missing or has another form is empty here.
 ///
 /// It is serialized as it was stored, so that unknown members survive and its hash stays valid.
@@ -22,6 +32,8 @@ pub struct Record {
     pub ts: String,
     /// The id of the node that recorded it.
     pub node: String,
+    /// The node's stream that holds it.
+    pub stream: Option<String>,
     /// Its number in the node's stream.
     pub seq: Option<u64>,
     /// The position of a write in the replicated log.
@@ -58,6 +70,8 @@ pub struct Record {
     pub resource_ref: Option<String>,
     /// The references of the only variables that it concerns; `None` if it may concern any.
     pub variable_refs: Option<Vec<String>>,
+    /// The variables whose values the writer knows, encrypted.
+    pub given_variables: Option<String>,
     /// The version of the secret.
     pub kv_version: Option<u64>,
     /// The alias that named the version.
@@ -74,6 +88,8 @@ pub struct Record {
     pub decision_id: String,
     /// The rules that decided.
     pub determining: Vec<String>,
+    /// The credential that was issued for a time.
+    pub lease: Lease,
     /// The outgoing call.
     pub egress: Egress,
     /// The records that sampling has left out, for which this one stands.
@@ -97,6 +113,8 @@ pub struct Subject {
 pub struct Auth {
     /// The hash of the token's accessor.
     pub token_jti_hash: Option<String>,
+    /// The references of the identities and credentials from which the token stems.
+    pub origins: Vec<String>,
 }
 
 /// The place from which a request came.
@@ -130,6 +148,16 @@ pub struct Change {
     pub reference: Option<String>,
 }
 
+/// The credential that a record has issued for a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Lease {
+    /// Its id, which is empty if the server does not store the credential.
+    pub id: Option<String>,
+    /// Its life in seconds.
+    pub ttl_s: Option<i64>,
+}
+
 /// The outgoing call in a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
@@ -150,6 +178,11 @@ impl Record {
     /// Returns true if it records this event.
     pub fn is(&self, event: EventKind) -> bool {
         self.event == Some(event)
+    }
+
+    /// Returns true if its event is one that hands out a value or a credential.
+    pub fn is_disclosure(&self) -> bool {
+        self.event.is_some_and(|event| DISCLOSURES.contains(&event))
     }
 
     /// Returns true if the operation succeeded.
@@ -196,6 +229,7 @@ impl From<Value> for Record {
             id: member(&stored, "id"),
             ts: member(&stored, "ts"),
             node: member(&stored, "node"),
+            stream: member(&stored, "stream"),
             seq: member(&stored, "seq"),
             index: member(&stored, "index"),
             event: EventKind::parse(&event_name),
@@ -214,6 +248,7 @@ impl From<Value> for Record {
             engine: member(&stored, "engine"),
             resource_ref: member(&stored, "resource_ref"),
             variable_refs: member(&stored, "variable_refs"),
+            given_variables: member(&stored, "given_variables"),
             kv_version: member(&stored, "kv_version"),
             alias: member(&stored, "alias"),
             names_only: member(&stored, "names_only"),
@@ -222,6 +257,7 @@ impl From<Value> for Record {
             summary: member(&stored, "summary"),
             decision_id: member(&stored, "decision_id"),
             determining: member(&stored, "determining"),
+            lease: member(&stored, "lease"),
             egress: member(&stored, "egress"),
             rollup: member(&stored, "rollup"),
             stored,

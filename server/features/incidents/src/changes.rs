@@ -10,6 +10,7 @@ mod list;
 
 use std::time::Duration;
 
+use keyward_api::audit::record::Record as AuditRecord;
 use keyward_api::audit::search::{PAGE_RECORDS_MAX, Page, SearchRequest};
 use keyward_api::incidents::Origins;
 use keyward_api::route::Call;
@@ -20,7 +21,6 @@ use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use self::list::{Names, REFERENCE};
 use crate::gaps::Remedy;
@@ -149,7 +149,7 @@ pub(crate) fn texts(origins: &[OriginRef]) -> Vec<String> {
 pub(crate) async fn exists(
     run: &Run<'_>,
     mut query: SearchRequest,
-    mut is_wanted: impl FnMut(&Value) -> bool,
+    mut is_wanted: impl FnMut(&AuditRecord) -> bool,
 ) -> Result<Option<bool>, Refusal> {
     let budget = run.worker.app.barrier.budget(BRIEF_SEARCH);
     query.archived = true;
@@ -261,31 +261,31 @@ async fn read_page(
     let page = ask(run, &record.summary.id, SEARCH_AUDIT.with(query)).await?;
     let created = record.principal.created;
     let mut own = Vec::new();
-    for found in records(&page).filter(|found| found["outcome"] == "success") {
-        let at = time_in(&found["ts"]);
+    for found in records(&page).filter(|found| found.is_success()) {
+        let at = found.time();
         let is_after_lift = record.principal.block.issued_before.is_some_and(|lifted| at > Some(lifted));
 
         // People may contain themselves.
-        let is_step = found["correlation_id"] == record.summary.id
+        let is_step = found.correlation_id.as_ref() == Some(&record.summary.id)
             && record.progress.blocked_at.is_some_and(|blocked| at >= Some(blocked.plus_seconds(-1)));
         if is_after_lift || is_step {
             continue;
         }
 
-        if filter.matches(&origins::of_record(found)) {
+        if filter.matches(&origins::of_record(&found.stored)) {
             record.principal.note_activity(at);
             issued::add(run, record, found);
-            if issued::is_unstored(found) && found["action"] != "administer" {
+            if issued::is_unstored(found) && found.action != "administer" {
                 let tables = run.worker.tables()?;
                 record.progress.search.has_untraced_login |=
                     tables.mounts.iter().any(|it| it.kind == keyward_auth::cert::ENGINE.kind);
             }
             declared::mention(run.worker, record, found);
             // It still knows a value that it stored before the period.
-            if is_in_period(record, found) || found["event"] == EventKind::VersionCreated.name() {
+            if is_in_period(record, found) || found.is(EventKind::VersionCreated) {
                 own.push(found);
             }
-        } else if found["action"] == list::OPEN_LINK {
+        } else if found.action == list::OPEN_LINK {
             list::add_opened_link(record, found);
         }
     }
@@ -308,8 +308,8 @@ async fn read_page(
 }
 
 /// Records have whole milliseconds, so the period begins with a whole second.
-fn is_in_period(record: &Record, found: &Value) -> bool {
-    time_in(&found["ts"]).map(Timestamp::seconds) >= record.since.map(Timestamp::seconds)
+fn is_in_period(record: &Record, found: &AuditRecord) -> bool {
+    found.time().map(Timestamp::seconds) >= record.since.map(Timestamp::seconds)
 }
 
 /// Asks the audit log in the caller's name.
@@ -319,10 +319,6 @@ async fn ask<Out: DeserializeOwned>(run: &Run<'_>, incident: &str, mut call: Cal
     call.read(&response).map_err(Refusal::internal)
 }
 
-fn records(page: &Page) -> impl Iterator<Item = &Value> {
-    page.records.iter().map(|hit| &hit.record.stored)
-}
-
-pub(crate) fn time_in(text: &Value) -> Option<Timestamp> {
-    text.as_str().and_then(Timestamp::parse_rfc3339)
+fn records(page: &Page) -> impl Iterator<Item = &AuditRecord> {
+    page.records.iter().map(|hit| &hit.record)
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::audit::record::Record as AuditRecord;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::Endpoint;
@@ -14,7 +15,6 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
-use serde_json::Value;
 
 use crate::inventory::{End, Holding};
 use crate::record::{Record, time};
@@ -37,10 +37,10 @@ pub(crate) async fn holdings(worker: &Worker, block: &Block) -> Result<Vec<Holdi
 }
 
 /// Keeps the time of an audit record of something that cannot be taken back.
-pub(crate) fn mention(worker: &Worker, record: &mut Record, found: &Value) {
+pub(crate) fn mention(worker: &Worker, record: &mut Record, found: &AuditRecord) {
     let mut lasting = all(worker).filter(|(_, credential)| matches!(credential.ending, Ending::Never(_)));
     if let Some((_, credential)) = lasting.find(|(endpoint, _)| is_record_of(endpoint, found))
-        && let Some(at) = found["ts"].as_str().and_then(Timestamp::parse_rfc3339)
+        && let Some(at) = found.time()
         && record.since <= Some(at)
     {
         let last = record.progress.mentions.entry(credential.noun.to_owned()).or_insert(at);
@@ -56,12 +56,12 @@ pub(crate) fn notes(worker: &Worker, record: &Record) -> Vec<String> {
     record.progress.mentions.iter().filter_map(note).collect()
 }
 
-fn is_record_of(endpoint: &Endpoint, found: &Value) -> bool {
+fn is_record_of(endpoint: &Endpoint, found: &AuditRecord) -> bool {
     // The record of a wrapped response names no engine.
-    found["action"] == endpoint.audit.action
-        && (found["engine"] == endpoint.audit.engine || found["event"] == EventKind::WrapIssued.name())
-        && found["change"]["object"].as_str() == endpoint.audit.object
-        && (endpoint.verb.is_empty() || found["change"]["verb"] == endpoint.verb)
+    found.action == endpoint.audit.action
+        && (found.engine.as_deref() == Some(endpoint.audit.engine) || found.is(EventKind::WrapIssued))
+        && found.change.object.as_deref() == endpoint.audit.object
+        && (endpoint.verb.is_empty() || found.change.verb == endpoint.verb)
 }
 
 fn all(worker: &Worker) -> impl Iterator<Item = (&'static Endpoint, &'static Credential)> {

@@ -1,12 +1,12 @@
 //! The credentials that work without a row and cannot be revoked, from their audit records.
 
+use keyward_api::audit::record::Record as AuditRecord;
 use keyward_api::incidents::{Item, ItemState};
 use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Certificates;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
-use serde_json::Value;
 
 use crate::contain;
 use crate::record::{Record, time};
@@ -29,27 +29,27 @@ pub(crate) fn unstored_mount(run: &Run<'_>) -> Result<Option<String>, Refusal> {
 }
 
 /// Whether the record is that of an identity token, or of a certificate that is not stored.
-pub(crate) fn is_unstored(found: &Value) -> bool {
-    found["lease"]["id"].as_str().is_some_and(str::is_empty)
+pub(crate) fn is_unstored(found: &AuditRecord) -> bool {
+    found.lease.id.as_deref().is_some_and(str::is_empty)
 }
 
-fn is_irrevocable_lease(run: &Run<'_>, found: &Value) -> bool {
-    found["event"] == EventKind::LeaseIssued.name()
-        && keyward_leases::is_irrevocable(&run.worker.app, found["engine"].as_str().unwrap_or_default())
+fn is_irrevocable_lease(run: &Run<'_>, found: &AuditRecord) -> bool {
+    found.is(EventKind::LeaseIssued)
+        && keyward_leases::is_irrevocable(&run.worker.app, found.engine.as_deref().unwrap_or_default())
 }
 
 /// The issue and the expiry of a record's credential.
-fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
-    let issued = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
+fn validity(found: &AuditRecord) -> Option<(Timestamp, Timestamp)> {
+    let issued = found.time()?;
     let least_s = if is_unstored(found) { 0 } else { CREDENTIAL_LIFE_MIN_S };
-    Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?.max(least_s))))
+    Some((issued, issued.plus_seconds(found.lease.ttl_s?.max(least_s))))
 }
 
 /// Lists a credential that never had a row, or whose lease has ended without it, unless an item covers its kind and time.
-pub(crate) fn add(run: &Run<'_>, record: &mut Record, found: &Value) {
-    let engine = found["engine"].as_str().unwrap_or_default();
+pub(crate) fn add(run: &Run<'_>, record: &mut Record, found: &AuditRecord) {
+    let engine = found.engine.as_deref().unwrap_or_default();
     let kind = if is_unstored(found) {
-        String::from(if found["action"] == "administer" { oidc::TOKEN_OBJECT } else { "unstored certificate" })
+        String::from(if found.action == "administer" { oidc::TOKEN_OBJECT } else { "unstored certificate" })
     } else if is_irrevocable_lease(run, found) {
         format!("{engine} credential")
     } else {

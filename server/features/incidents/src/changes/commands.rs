@@ -1,13 +1,12 @@
 //! A team command such as `people add` leaves a record for each of its steps, but is one change.
 
+use keyward_api::audit::record::Record as AuditRecord;
 use keyward_api::incidents::{Change, Kind};
-use keyward_core::audit::origins::of_record;
 use keyward_core::identity::origins::of_alias;
 use keyward_core::tables::mounts::MountTable;
+use keyward_model::event::EventKind;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::time_in;
 use crate::record::Record;
 
 /// The objects of the team's commands.
@@ -17,27 +16,27 @@ const KEPT_MAX: usize = 4;
 
 /// The records of the commands whose steps the search, which goes back in time, may still find.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Commands(Vec<Value>);
+pub(super) struct Commands(Vec<AuditRecord>);
 
 impl Commands {
-    pub(super) fn add_page(&mut self, own: &[&Value]) {
+    pub(super) fn add_page(&mut self, own: &[&AuditRecord]) {
         self.0.drain(..self.0.len().saturating_sub(KEPT_MAX));
-        let is_command = |found: &&Value| {
-            found["event"] == "SYS_CONFIG" && OBJECTS.iter().any(|it| found["change"]["object"] == *it)
+        let is_command = |found: &&AuditRecord| {
+            found.is(EventKind::SysConfig) && found.change.object.as_deref().is_some_and(|it| OBJECTS.contains(&it))
         };
         self.0.extend(own.iter().copied().filter(is_command).cloned());
     }
 
     /// The id of the command's record, if `found` is one of its steps.
-    pub(super) fn of_step(&self, found: &Value) -> Option<String> {
-        let cause = found["correlation_id"].as_str()?;
+    pub(super) fn of_step(&self, found: &AuditRecord) -> Option<String> {
+        let cause = found.correlation_id.as_deref()?;
         let after = cause.strip_prefix("after:");
-        let command = self.0.iter().find(|command| command["request_id"] == after.unwrap_or(cause))?;
+        let command = self.0.iter().find(|command| command.request_id.as_deref() == Some(after.unwrap_or(cause)))?;
 
         // A caller may state the id of an ended command as a ticket, but no ticket has that prefix.
-        let is_by_server = after.is_some() || time_in(&found["ts"]) <= time_in(&command["ts"]);
-        let is_step = is_by_server && of_record(found) == of_record(command);
-        if is_step { command["id"].as_str().map(str::to_owned) } else { None }
+        let is_by_server = after.is_some() || found.time() <= command.time();
+        let is_step = is_by_server && found.auth.origins == command.auth.origins;
+        if is_step { command.id.clone() } else { None }
     }
 }
 

@@ -95,6 +95,6 @@ async fn commands_begin(run: &Run<'_>, start: Option<Timestamp>) -> Result<Optio
     let Some(joined) = joined.filter(|joined| Some(*joined) > start) else { return Ok(None) };
     let until = Some(time(joined.plus_seconds(1)));
     let query = SearchRequest { event: Some("SYS_CONFIG".to_owned()), until, ..SearchRequest::default() };
-    let has_founder = exists(run, query, |found| found["change"]["object"] == "installation").await?;
+    let has_founder = exists(run, query, |found| found.change.object.as_deref() == Some("installation")).await?;
     Ok((has_founder != Some(true)).then_some(joined))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use keyward_api::audit::record::Record as AuditRecord;
 use keyward_api::audit::uris::OBJECTS;
 use keyward_api::audit::{ResolveRequest, uris};
 use keyward_api::incidents::Change;
@@ -14,9 +15,8 @@ use keyward_model::{Timestamp, secret_uri};
 use keyward_reports::SeenKeys;
 use keyward_secrets::store::SecretStore;
 use keyward_secrets::store::leaked::Availability;
-use serde_json::Value;
 
-use super::{REQUESTED, RESOLVE_PATH, ask, commands, time_in};
+use super::{REQUESTED, RESOLVE_PATH, ask, commands};
 use crate::record::{Record, time};
 use crate::review;
 use crate::run::{Run, cause, is_temporary};
@@ -78,7 +78,7 @@ impl Names {
         Ok(Self(names))
     }
 
-    async fn resolve(&mut self, run: &Run<'_>, incident: &str, found: &[&Value]) -> Result<(), Refusal> {
+    async fn resolve(&mut self, run: &Run<'_>, incident: &str, found: &[&AuditRecord]) -> Result<(), Refusal> {
         let all = found.iter().map(|found| reference(found));
         let unknown: BTreeSet<_> = all.filter(|it| it.starts_with(REFERENCE) && !self.0.contains_key(*it)).collect();
         for refs in Vec::from_iter(unknown).chunks(RESOLVED_MAX) {
@@ -90,8 +90,14 @@ impl Names {
     }
 }
 
-pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], names: &mut Names) -> Result<(), Refusal> {
-    let changes: Vec<&Value> = own.iter().copied().filter(|found| is_change(found) || is_receipt(found)).collect();
+pub(super) async fn add(
+    run: &Run<'_>,
+    record: &mut Record,
+    own: &[&AuditRecord],
+    names: &mut Names,
+) -> Result<(), Refusal> {
+    let changes: Vec<&AuditRecord> =
+        own.iter().copied().filter(|found| is_change(found) || is_receipt(found)).collect();
     match names.resolve(run, &record.summary.id, &changes).await {
         Ok(()) => {}
         Err(refusal) if is_temporary(&refusal) => return Err(refusal),
@@ -107,15 +113,15 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
     record.progress.search.commands.add_page(&changes);
 
     for found in changes {
-        let engine = Registry::of(&run.worker.app).engine(found["engine"].as_str().unwrap_or_default());
+        let engine = Registry::of(&run.worker.app).engine(found.engine.as_deref().unwrap_or_default());
         record.progress.search.has_authority_key |=
-            is_any(found, &[EventKind::KeyExported]) && engine.is_some_and(|engine| engine.certificates.is_some());
+            found.is(EventKind::KeyExported) && engine.is_some_and(|engine| engine.certificates.is_some());
         let uri = names.0.get(reference(found)).and_then(Option::as_deref);
         let mut change = Change { step_of: record.progress.search.commands.of_step(found), ..describe(found, uri) };
         // A review needs the users and roles that a command has touched.
         let is_needless_step = change.step_of.is_some() && !change.name.starts_with("auth/");
         // The schedule itself is an item.
-        let is_scheduled = found["channel"] == "system" && matches!(change.verb.as_str(), "promote" | "destroy");
+        let is_scheduled = found.channel == "system" && matches!(change.verb.as_str(), "promote" | "destroy");
         if is_needless_step || is_scheduled || commands::is_own_login(&tables.mounts, record, &change) {
             continue;
         }
@@ -132,13 +138,13 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
         }
 
         // A schedule generates its values, and its author does not see them.
-        if is_any(found, &[EventKind::VersionCreated]) && found["channel"] != "system" {
+        if found.is(EventKind::VersionCreated) && found.channel != "system" {
             match uri.and_then(|uri| secret_uri::unescape(uri.split_once("://")?.1)) {
                 Some(path) if tables.mounts.resolve(&path).is_some_and(|(mount, _)| mount.has_secrets()) => {
                     // The writer of a whole value knows all of its keys.
-                    let given = found["given_variables"].as_str();
+                    let given = found.given_variables.as_deref();
                     let keys = given.and_then(|it| SecretStore::given_variables(&keyring, it)).unwrap_or_default();
-                    let version = found["kv_version"].as_u64().filter(|number| *number > 0);
+                    let version = found.kv_version.filter(|number| *number > 0);
                     written.entry((path, version)).and_modify(|known| known.include(&keys)).or_insert(keys);
                     if record.lists.changes.len() >= CHANGES_MAX / 2 {
                         if !review::is_suspect(record, &change) {
@@ -161,8 +167,8 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
 }
 
 /// Adds one entry for all links of others that were opened since the principal's time began, as no record says by whom.
-pub(super) fn add_opened_link(record: &mut Record, found: &Value) {
-    let at = time_in(&found["ts"]);
+pub(super) fn add_opened_link(record: &mut Record, found: &AuditRecord) {
+    let at = found.time();
     if at.map(Timestamp::seconds) >= record.evidence_since().map(Timestamp::seconds) {
         let change = Change {
             verb: "open".into(),
@@ -176,45 +182,45 @@ pub(super) fn add_opened_link(record: &mut Record, found: &Value) {
     }
 }
 
-fn is_receipt(found: &Value) -> bool {
-    found["action"] == "unwrap"
+fn is_receipt(found: &AuditRecord) -> bool {
+    found.action == "unwrap"
 }
 
-fn is_change(found: &Value) -> bool {
+fn is_change(found: &AuditRecord) -> bool {
     use EventKind::{KeyChanged, SysConfig, SysRead, TokenIssued, VersionCreated};
     // Tokens end with the block, and their cubbyholes with them.
-    if is_any(found, &[SysRead, TokenIssued]) || found["engine"] == "cubbyhole" {
+    if is_any(found, &[SysRead, TokenIssued]) || found.engine.as_deref() == Some("cubbyhole") {
         return false;
     }
-    is_any(found, &[SysConfig, KeyChanged, VersionCreated]) || ACTIONS.iter().any(|action| found["action"] == *action)
+    is_any(found, &[SysConfig, KeyChanged, VersionCreated]) || ACTIONS.contains(&found.action.as_str())
 }
 
-fn is_any(found: &Value, kinds: &[EventKind]) -> bool {
-    kinds.iter().any(|kind| found["event"] == kind.name())
+fn is_any(found: &AuditRecord, kinds: &[EventKind]) -> bool {
+    found.event.is_some_and(|event| kinds.contains(&event))
 }
 
-fn reference(found: &Value) -> &str {
-    found["change"]["ref"].as_str().or(found["resource_ref"].as_str()).unwrap_or_default()
+fn reference(found: &AuditRecord) -> &str {
+    found.change.reference.as_deref().or(found.resource_ref.as_deref()).unwrap_or_default()
 }
 
-fn describe(found: &Value, uri: Option<&str>) -> Change {
-    let described = &found["change"];
-    let object = if is_any(found, &[EventKind::WrapIssued]) {
+fn describe(found: &AuditRecord, uri: Option<&str>) -> Change {
+    let verb = if found.change.verb.is_empty() { &found.action } else { &found.change.verb };
+    let object = if found.is(EventKind::WrapIssued) {
         "wrapped response"
-    } else if is_any(found, &[EventKind::KeyChanged]) {
+    } else if found.is(EventKind::KeyChanged) {
         "key"
     } else {
         "secret"
     };
 
-    let stage = if is_any(found, &[EventKind::ApprovalRequested]) { REQUESTED } else { "" };
+    let stage = if found.is(EventKind::ApprovalRequested) { REQUESTED } else { "" };
     Change {
-        at: time_in(&found["ts"]).map(time).unwrap_or_default(),
-        verb: format!("{stage}{}", described["verb"].as_str().or(found["action"].as_str()).unwrap_or_default()),
-        object: described["object"].as_str().unwrap_or(object).to_owned(),
+        at: found.time().map(time).unwrap_or_default(),
+        verb: format!("{stage}{verb}"),
+        object: found.change.object.as_deref().unwrap_or(object).to_owned(),
         name: uri.map_or(reference(found), |uri| uri.strip_prefix(OBJECTS).unwrap_or(uri)).to_owned(),
         step_of: None,
-        record_id: found["id"].as_str().unwrap_or_default().to_owned(),
+        record_id: found.id.clone().unwrap_or_default(),
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::{PAGE_RECORDS_MAX, SearchRequest};
 use keyward_api::audit::uris::{OBJECTS, SECRETS, without_name};
 use keyward_api::audit::{PROOF_RECORDS_MAX, ResolveRequest, Resolved};
 use keyward_api::incidents::{Incident, Kind};
 use keyward_api::routes::audit::{RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
 use keyward_model::{Timestamp, secret_uri};
-use serde_json::Value;
 
 use super::selection::{Group, REFS_MAX, Selection};
 use crate::command::Session;
@@ -29,7 +29,7 @@ pub(super) struct Evidence {
     /// Everybody's changes of the exposed secrets.
     pub(super) replacements: Vec<Group>,
     /// The last records of each step, by request id.
-    pub(super) steps: BTreeMap<String, Vec<Value>>,
+    pub(super) steps: BTreeMap<String, Vec<Record>>,
     /// Paths by reference.
     names: BTreeMap<String, String>,
     /// Verified proofs by record id.
@@ -64,10 +64,10 @@ impl Evidence {
     }
 
     /// Returns the path of the record's secret or object, or else its reference or kind.
-    pub(super) fn name<'a>(&'a self, record: &'a Value) -> &'a str {
+    pub(super) fn name<'a>(&'a self, record: &'a Record) -> &'a str {
         match reference(record) {
             Some(reference) => self.names.get(reference).map_or(without_name(reference), String::as_str),
-            None => text(&record["change"]["object"]),
+            None => record.change.object.as_deref().unwrap_or_default(),
         }
     }
 
@@ -151,7 +151,7 @@ impl Evidence {
         session: &Session,
         mut query: SearchRequest,
         limit: usize,
-        found: &mut dyn FnMut(Value) -> bool,
+        found: &mut dyn FnMut(Record) -> bool,
     ) -> Result<bool, CliError> {
         query.limit = Some(limit.clamp(1, PAGE_RECORDS_MAX));
         let client = session.client()?.plain();
@@ -166,7 +166,7 @@ impl Evidence {
             }
 
             for hit in page.records {
-                count += usize::from(found(hit.record.stored));
+                count += usize::from(found(hit.record));
             }
 
             let start = self.start;
@@ -190,14 +190,14 @@ impl Evidence {
 
     fn prove(&mut self, session: &Session, incident: &Incident) -> Result<(), CliError> {
         let groups = self.activity.iter().chain(&self.replacements).flat_map(|group| [&group.first, &group.last]);
-        let mut cited: BTreeMap<&str, Option<&Value>> =
+        let mut cited: BTreeMap<&str, Option<&Record>> =
             incident.changes.iter().map(|change| (change.record_id.as_str(), None)).collect();
-        cited.extend(groups.chain(self.steps.values().flatten()).map(|record| (text(&record["id"]), Some(record))));
+        cited.extend(groups.chain(self.steps.values().flatten()).map(|record| (id_of(record), Some(record))));
 
         let mut by_stream = BTreeMap::<Option<&str>, Vec<&str>>::new();
         // An id becomes the name of a file, so only a valid one gets a proof.
         for (id, record) in cited.iter().filter(|(id, _)| proofs::record_id(id).is_ok_and(|valid| valid == **id)) {
-            by_stream.entry(record.and_then(|record| record["stream"].as_str())).or_default().push(id);
+            by_stream.entry(record.and_then(|record| record.stream.as_deref())).or_default().push(id);
         }
 
         for (stream, ids) in &by_stream {
@@ -219,7 +219,7 @@ impl Evidence {
                         let text = answer.proofs[id].clone();
                         let (document, witnesses) = proofs::check(&text, &answer, Some(id))?;
                         let record = document.record().ok().flatten();
-                        let record = record.and_then(|record| serde_json::from_slice::<Value>(&record.line).ok());
+                        let record = record.and_then(|record| serde_json::from_slice::<Record>(&record.line).ok());
                         // The page shows the record that the search returned.
                         if cited[id].is_none_or(|shown| Some(shown) == record.as_ref()) {
                             self.proofs.insert(id.to_owned(), RecordProof { text, witnesses });
@@ -236,12 +236,12 @@ impl Evidence {
     }
 }
 
-pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+pub(super) fn id_of(record: &Record) -> &str {
+    record.id.as_deref().unwrap_or_default()
 }
 
-pub(super) fn reference(record: &Value) -> Option<&str> {
-    record["resource_ref"].as_str().or(record["change"]["ref"].as_str())
+pub(super) fn reference(record: &Record) -> Option<&str> {
+    record.resource_ref.as_deref().or(record.change.reference.as_deref())
 }
 
 fn resolve(session: &Session, body: &ResolveRequest) -> Result<Resolved, CliError> {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyward_api::directory::short_name;
 use keyward_api::incidents::{Incident, Kind, Variable};
 use keyward_model::Timestamp;
+use keyward_model::event::{EventKind, EventOutcome};
 
-use super::evidence::{Evidence, text};
+use super::evidence::{Evidence, id_of};
 use super::selection::Group;
 
 /// Markup. Text from the server becomes markup only through [`escape`].
@@ -123,22 +124,18 @@ impl Page<'_> {
 
         let mut rows = Vec::new();
         for secret in &self.incident.secrets {
-            let versions = |group: &Group| group.first["kv_version"].as_u64().zip(secret.version);
+            let versions = |group: &Group| group.first.kv_version.zip(secret.version);
             // A write counts too: its author knows the value.
             let reads = activity.get(secret.path.as_str()).into_iter().flatten().filter(|group| {
-                let is_read =
-                    ["SECRET_PERMIT", "GRANT_USED", "BREAK_GLASS_READ", "LEASE_ISSUED", "KEY_EXPORTED", "WRAP_ISSUED"]
-                        .contains(&text(&group.first["event"]));
-                let is_write = group.first["event"] == "VERSION_CREATED";
-                (is_read || is_write)
-                    && group.first["outcome"] == "success"
+                (group.first.is_disclosure() || group.first.is(EventKind::VersionCreated))
+                    && group.first.is_success()
                     && versions(group).is_none_or(|(one, read)| one == read)
             });
 
             let last_read = secret.last_read.as_deref().and_then(Timestamp::parse_rfc3339);
             let later = changes.get(secret.path.as_str()).into_iter().flatten().filter(|group| {
                 // Without both version numbers, only the time tells whether a change came later.
-                let is_after = Timestamp::parse_rfc3339(text(&group.last["ts"])) >= last_read;
+                let is_after = group.last.time() >= last_read;
                 versions(group).map_or(is_after, |(one, read)| one > read)
             });
 
@@ -148,8 +145,8 @@ impl Page<'_> {
                 optional(secret.owner.as_deref()),
                 number((secret.reads > 0).then_some(secret.reads)),
                 time(secret.last_read.as_deref()),
-                self.links(reads.map(|group| text(&group.last["id"])).collect()),
-                self.links(later.map(|group| text(&group.last["id"])).collect()),
+                self.links(reads.map(|group| id_of(&group.last)).collect()),
+                self.links(later.map(|group| id_of(&group.last)).collect()),
             ]);
         }
 
@@ -185,16 +182,16 @@ impl Page<'_> {
     fn records(&mut self, title: &'static str, groups: &[Group]) {
         let rows = groups.iter().map(|Group { first, last, count }| {
             vec![
-                time(first["ts"].as_str()),
-                time(last["ts"].as_str().filter(|_| *count > 1)),
+                time(Some(first.ts.as_str())),
+                time((*count > 1).then_some(last.ts.as_str())),
                 number(Some(*count)),
-                escape(text(&first["subject"]["id"])),
-                escape(text(&first["source"]["ip"])),
-                escape(&format!("{} {}", text(&first["event"]), text(&first["action"]))),
+                optional(first.subject.id.as_deref()),
+                escape(&first.source.ip),
+                escape(&format!("{} {}", first.event_name, first.action)),
                 escape(self.evidence.name(first)),
-                number(first["kv_version"].as_u64()),
-                escape(text(&first["outcome"])),
-                self.links(BTreeSet::from([text(&first["id"]), text(&last["id"])])),
+                number(first.kv_version),
+                optional(first.outcome.map(EventOutcome::name)),
+                self.links(BTreeSet::from([id_of(first), id_of(last)])),
             ]
         });
         let rows = rows.collect();
@@ -224,7 +221,7 @@ impl Page<'_> {
 
     fn step(&self, request: Option<&str>) -> Html {
         let records = request.and_then(|request| self.evidence.steps.get(request));
-        self.links(records.into_iter().flatten().map(|record| text(&record["id"])).collect())
+        self.links(records.into_iter().flatten().map(id_of).collect())
     }
 
     fn links(&self, ids: BTreeSet<&str>) -> Html {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::audit::record::Record;
 use keyward_api::audit::search::SearchRequest;
 use keyward_api::audit::uris::without_name;
 use keyward_api::incidents::{Incident, Kind};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::evidence::{reference, text};
+use super::evidence::{id_of, reference};
 
 /// References and origins in one request. With more, the search is wider and this module selects.
 pub(super) const REFS_MAX: usize = 64;
@@ -16,8 +17,8 @@ const CHANGES: [&str; 6] = ["write", "rotate", "promote", "delete", "destroy", "
 
 /// Records of one caller and address that did the same to the same version.
 pub(super) struct Group {
-    pub(super) first: Value,
-    pub(super) last: Value,
+    pub(super) first: Record,
+    pub(super) last: Record,
     pub(super) count: u64,
 }
 
@@ -60,12 +61,12 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns whether the record is new and belongs in the report.
-    pub(super) fn add(&mut self, record: &Value) -> bool {
+    pub(super) fn add(&mut self, record: &Record) -> bool {
         let is_activity = self.incident.summary.kind == Kind::Secret || self.is_principals(record);
-        let is_replacement = record["outcome"] == "success"
-            && CHANGES.contains(&text(&record["action"]))
+        let is_replacement = record.is_success()
+            && CHANGES.contains(&record.action.as_str())
             && reference(record).is_some_and(|reference| self.refs.contains(without_name(reference)));
-        let is_new = (is_activity || is_replacement) && self.seen.insert(text(&record["id"]).to_owned());
+        let is_new = (is_activity || is_replacement) && self.seen.insert(id_of(record).to_owned());
         if is_new && is_activity {
             add_to_group(&mut self.activity, record);
         }
@@ -79,30 +80,29 @@ impl<'a> Selection<'a> {
     pub(super) fn into_groups(self) -> (Vec<Group>, Vec<Group>) {
         let sorted = |groups: BTreeMap<String, Group>| {
             let mut groups: Vec<_> = groups.into_values().collect();
-            groups.sort_unstable_by(|one, other| text(&one.first["id"]).cmp(text(&other.first["id"])));
+            groups.sort_unstable_by(|one, other| one.first.id.cmp(&other.first.id));
             groups
         };
         (sorted(self.activity), sorted(self.replacements))
     }
 
-    fn is_principals(&self, record: &Value) -> bool {
-        let Some((origins, own)) = self.incident.origins.as_ref().zip(record["auth"]["origins"].as_array()) else {
-            return false;
-        };
-        let has = |wanted: &String| own.iter().any(|origin| origin == wanted);
+    fn is_principals(&self, record: &Record) -> bool {
+        let Some(origins) = &self.incident.origins else { return false };
+        let has = |wanted: &String| record.auth.origins.contains(wanted);
         origins.any.iter().any(has) && !origins.except.iter().any(has)
     }
 }
 
-fn add_to_group(groups: &mut BTreeMap<String, Group>, record: &Value) {
-    let fields = ["event", "action", "outcome", "kv_version", "subject", "source"].map(|name| &record[name]);
-    let change = &record["change"];
-    let key = json!([fields, change["object"], change["verb"], reference(record).map(without_name)]).to_string();
+fn add_to_group(groups: &mut BTreeMap<String, Group>, record: &Record) {
+    // The caller and the source count with all their members.
+    let fields = ["event", "action", "outcome", "kv_version", "subject", "source"].map(|name| record.stored.get(name));
+    let change = &record.change;
+    let key = json!([fields, change.object, change.verb, reference(record).map(without_name)]).to_string();
     let group = groups.entry(key).or_insert_with(|| Group { first: record.clone(), last: record.clone(), count: 0 });
-    group.count += record["rollup"]["count"].as_u64().unwrap_or(1);
-    if text(&record["ts"]) <= text(&group.first["ts"]) {
+    group.count += record.rollup.as_ref().map_or(1, |rollup| rollup.count);
+    if record.ts <= group.first.ts {
         group.first = record.clone();
-    } else if text(&record["ts"]) > text(&group.last["ts"]) {
+    } else if record.ts > group.last.ts {
         group.last = record.clone();
     }
 }
