@@ -105,6 +105,7 @@ fn the_audit_has_one_line_for_a_denied_command() {
     team.write("reader.hcl", r#"path "secret/*" { capabilities = ["read", "list"] }"#);
     team.out("policy write reader reader.hcl");
     let token = team.out("token create -policy=reader -field=token");
+    // Without another environment, `destroy` compares nothing, so no line depends on the time between two requests.
     team.run_as(token.trim(), "destroy -force=erases secret/dev/shop#PORT").expect(2);
 
     let search = || Some(team.out("audit search -secret=secret/dev/shop")).filter(|table| table.contains("denied"));

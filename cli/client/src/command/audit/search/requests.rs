@@ -57,7 +57,8 @@ impl<'a> Request<'a> {
         }
         // The frame around a batch only repeats the refusal of its item.
         if records.iter().any(|record| !record.is_success() && !is_frame(record)) {
-            records.retain(|record| !is_frame(record));
+            let has_denied_item = records.iter().any(|record| record.is_denial() && !is_frame(record));
+            records.retain(|record| !is_frame(record) || (record.is_denial() && !has_denied_item));
         }
         // A batch that was refused as a whole names its secrets only in its views.
         if records.iter().any(|record| is_frame(record)) && records.iter().all(|it| is_frame(it) || is_view(it)) {
@@ -67,11 +68,11 @@ impl<'a> Request<'a> {
         }
         // An approval that says the change in words also stands for the rules that it activates.
         if records.iter().any(|record| record.summary.is_some()) {
-            records.retain(|record| !record.is(EventKind::PolicyActivated) || record.summary.is_some());
+            records.retain(|it| !it.is(EventKind::PolicyActivated) || it.summary.is_some() || !it.is_success());
         }
         // The step of a rotation says more than the moves of versions and aliases that it consists of.
         if records.iter().any(|record| is_rotation(record)) {
-            records.retain(|it| is_rotation(it) || !it.is_success() || it.is(EventKind::SecretPermit));
+            records.retain(|it| is_rotation(it) || !it.is_success() || gives_value(it));
         }
         let had_steps = drop_steps(&mut records);
 
@@ -94,11 +95,13 @@ impl<'a> Request<'a> {
 fn drop_steps(records: &mut Line<'_>) -> bool {
     let Some(id) = records.iter().copied().find_map(|record| record.correlation_id.as_deref()) else { return false };
     let is_own = |record: &Record| record.request_id.as_deref() == Some(id);
-    if !records.iter().any(|record| is_own(record)) || !records.iter().all(|record| record.is_success()) {
+    let Some(end) = records.iter().copied().rfind(|record| is_own(record)).map(Record::time) else { return false };
+    if !records.iter().all(|record| record.is_success()) {
         return false;
     }
 
-    records.retain(|it| is_own(it) || it.summary.is_some() || (it.is(EventKind::SecretPermit) && !it.names_only));
+    // A later request is no step: its caller may have stated the command's id as a ticket.
+    records.retain(|it| is_own(it) || it.summary.is_some() || gives_value(it) || it.time() > end);
     records.sort_by_key(|record| !is_own(record));
     // The activation of an entry already says all that the command did.
     if matches!(records.as_slice(), [own, step] if own.summary.is_none() && step.is(EventKind::PolicyActivated) && !is_own(step))
@@ -120,7 +123,7 @@ pub(super) fn is_question(record: &Record) -> bool {
     let is_of_server = record.action == "lookup" || record.change.object.as_deref() == Some("connection");
     let is_answered = (record.is(EventKind::SysRead) && is_of_server) || is_frame(record);
     let is_absent = (reads_no_value(record) || record.is(EventKind::Listed)) && record.has_code(Code::SECRET_NOT_FOUND);
-    is_absent || (is_answered && record.is_success())
+    (is_absent && !record.is_denial()) || (is_answered && record.is_success())
 }
 
 /// A successful look at names, metadata or settings.
@@ -143,6 +146,10 @@ pub(super) fn is_rotation(record: &Record) -> bool {
 /// The record of a batch as a whole.
 pub(super) fn is_frame(record: &Record) -> bool {
     record.is(EventKind::Bulk)
+}
+
+fn gives_value(record: &Record) -> bool {
+    (record.is_disclosure() || record.is(EventKind::WrapConsumed)) && !record.names_only
 }
 
 fn reads_no_value(record: &Record) -> bool {

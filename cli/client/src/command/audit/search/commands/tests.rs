@@ -154,6 +154,36 @@ fn a_team_command_has_one_line_with_its_changes_of_rights() {
 }
 
 #[test]
+fn a_step_that_gives_a_value_is_shown() {
+    let command = record("2", SysConfig, "administer", "");
+    let rotation = record("1", RotationStarted, "rotate", "shop");
+    for event in [SecretPermit, EventKind::GrantUsed, EventKind::LeaseIssued, EventKind::KeyExported] {
+        let read = record("1", event, "read", "shop");
+        assert_eq!(shown(&[step("2", read.clone()), command.clone()]), [[1, 0]]);
+        assert_eq!(shown(&[read, rotation.clone()]), [[0], [1]]);
+    }
+}
+
+#[test]
+fn a_ticket_does_not_hide_a_change_behind_an_ended_command() {
+    let write = at(1, step("1", record("2", VersionCreated, "write", "shop")));
+    assert_eq!(shown(&[record("1", SysConfig, "administer", ""), write]), [[0, 1]]);
+}
+
+#[test]
+fn a_denial_is_shown_beside_any_other_record() {
+    let failed = Record { outcome: Some(EventOutcome::Error), ..record("1", VersionCreated, "write", "shop") };
+    assert_eq!(shown(&[failed, refused_batch("1")]), [[0], [1]]);
+
+    let denied = |record| Record { outcome: Some(EventOutcome::Deny), ..record };
+    let activation = denied(record("1", PolicyActivated, "policy_activate", ""));
+    assert_eq!(shown(&[activation, in_words(record("1", ApprovalGiven, "administer", ""))]), [[0], [1]]);
+
+    let hidden = Record { code: Code::SECRET_NOT_FOUND.as_str().to_owned(), ..denied(names("1", "shop")) };
+    assert_eq!(shown(&[hidden]), [[0]]);
+}
+
+#[test]
 fn a_long_result_is_divided_between_commands() {
     let records = [0, 5, 10, 10].map(|second| at(second, names("1", "shop")));
     assert_eq!(complete(&records), 2);
