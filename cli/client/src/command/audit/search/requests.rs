@@ -130,7 +130,8 @@ pub(super) fn is_question(record: &Record) -> bool {
 pub(super) fn is_view(record: &Record) -> bool {
     let is_of_settings =
         record.is(EventKind::SysRead) && matches!(record.action.as_str(), "administer" | "policy_read");
-    record.is_success() && (reads_no_value(record) || is_of_settings || record.is(EventKind::Listed))
+    let is_look = reads_no_value(record) || is_of_settings || record.is(EventKind::Listed);
+    record.is_success() && is_look && !gives_value(record)
 }
 
 /// A change, also one that was refused or that found nothing to do.
@@ -149,7 +150,10 @@ pub(super) fn is_frame(record: &Record) -> bool {
 }
 
 fn gives_value(record: &Record) -> bool {
-    (record.is_disclosure() || record.is(EventKind::WrapConsumed)) && !record.names_only
+    // A backup and an identity token are recorded like a look at settings.
+    let is_handed_out = record.is(EventKind::SysRead)
+        && (record.change.object.as_deref() == Some("backup") || record.lease.id.is_some());
+    (record.is_disclosure() || record.is(EventKind::WrapConsumed) || is_handed_out) && !record.names_only
 }
 
 fn reads_no_value(record: &Record) -> bool {

@@ -165,6 +165,16 @@ fn a_step_that_gives_a_value_is_shown() {
 }
 
 #[test]
+fn a_backup_and_an_identity_token_are_no_lookups() {
+    let mut backup = record("1", SysRead, "administer", "");
+    backup.change.object = Some("backup".to_owned());
+    let mut token = record("2", SysRead, "administer", "");
+    token.lease.id = Some(String::new());
+
+    assert_eq!(shown(&[backup, token, record("3", VersionCreated, "write", "shop")]), [[0], [1], [2]]);
+}
+
+#[test]
 fn a_ticket_does_not_hide_a_change_behind_an_ended_command() {
     let write = at(1, step("1", record("2", VersionCreated, "write", "shop")));
     assert_eq!(shown(&[record("1", SysConfig, "administer", ""), write]), [[0, 1]]);
