@@ -57,7 +57,10 @@ class Case:
 
 
 class Table:
-    def __init__(self, stack: ExitStack, builds: list[Path], vault: Path | None, rounds: int, round_ms: int) -> None:
+    def __init__(
+        self, stack: ExitStack, builds: list[Path], vault: Path | None, rounds: int, round_ms: int, workers: int
+    ) -> None:
+        self.workers = workers
         self.builds = builds
         self.vault = vault
         self.rounds = rounds
@@ -76,11 +79,11 @@ class Table:
 
         if not row.scene:
             if binary not in self.shared:
-                self.shared[binary] = Node(self.stack, binary, self.builds[0])
+                self.shared[binary] = Node(self.stack, binary, self.builds[0], self.workers)
             return self.shared[binary]
 
         if (binary, size) not in self.scene_nodes:
-            node = Node(self.scene_stack, binary, self.builds[0])
+            node = Node(self.scene_stack, binary, self.builds[0], self.workers)
             row.scene(node, size)
             self.scene_nodes[binary, size] = node
         return self.scene_nodes[binary, size]

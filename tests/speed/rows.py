@@ -56,6 +56,11 @@ def row(name: str, unit: str, *sizes: int, has_vault: bool = True, **options: An
 own_row = functools.partial(row, has_vault=False)
 
 
+def limit_row(name: str, unit: str, *sizes: int, **options: Any) -> Callable[[Setup], Setup]:
+    """Declares a row whose largest input is at a stated limit. Vault's limits differ, so it must be asked for."""
+    return row(f"limit: {name}", unit, *sizes, **{"has_vault": False, "jobs_max": 3} | options)
+
+
 def repeat(job: Job) -> Jobs:
     return lambda: job
 

@@ -29,6 +29,8 @@ BYSTANDERS_FOLDER = "secret/data/bystanders"
 SETTINGS = """\
 egress.private_networks = ["127.0.0.1/32"]
 enforcement.authzen_rate_per_s = 0
+notifications.destinations = ["127.0.0.1"]
+rotation.hook_destinations = ["127.0.0.1"]
 """
 
 # A text that the response must contain, or a test of its JSON.
@@ -79,7 +81,7 @@ def meets(output: bytes, expect: Expectation) -> bool:
 class Node:
     """An initialised node with TLS and an audit file. It stops when `stack` closes."""
 
-    def __init__(self, stack: contextlib.ExitStack, binary: Path, keyward: Path) -> None:
+    def __init__(self, stack: contextlib.ExitStack, binary: Path, keyward: Path, workers: int = 0) -> None:
         self.stack = stack
         self.binary = binary
         self.keyward = keyward
@@ -94,7 +96,7 @@ class Node:
         if self.is_vault:
             start_vault(cluster, binary, 1)
         else:
-            start_keyward(cluster, binary, 1, SETTINGS)
+            start_keyward(cluster, binary, 1, f"{SETTINGS}listen.workers = {workers}\n")
 
         self.home = cluster.home
         [self.pid] = cluster.pids

@@ -30,7 +30,7 @@ from rows import ROWS  # noqa: E402
 
 SUBJECTS = """
     kv keys access logins providers factors certificates acme databases aws native outcomes calls commands projects
-    libraries team team_file approvals moves
+    libraries team team_file approvals moves growth larger bulk_limits limits collections
 """.split()
 
 
@@ -43,6 +43,7 @@ def main() -> None:
     parser.add_argument("--json", type=Path, metavar="FILE", help="also writes the results there")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--round-ms", type=int, default=50, help="processor time of a round (default: %(default)s)")
+    parser.add_argument("--workers", type=int, default=0, help="of Keyward (default: one for each core)")
     parser.add_argument("--worst", type=int, default=10, help="rows in each ranking (default: %(default)s)")
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
@@ -67,7 +68,7 @@ def main() -> None:
     failures: dict[str, str] = {}
     print_head(builds)
     with ExitStack() as stack:
-        table = Table(stack, builds, vault, arguments.rounds, arguments.round_ms)
+        table = Table(stack, builds, vault, arguments.rounds, arguments.round_ms, arguments.workers)
         for row in rows:
             try:
                 samples = table.measure(row)

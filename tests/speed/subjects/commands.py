@@ -162,7 +162,7 @@ def agent_settings(node: Node) -> str:
 @row("agent: render a template and exit", "secrets", 7, 70)
 def _(node: Node, size: int) -> Jobs:
     line = '{{ with secret "secret/data/%s/app%d" }}{{ .Data.data | toJSON }}{{ end }}\n'
-    template = node.file("".join(line % (folder(node, 200), number) for number in range(size)))
+    template = node.file("".join(line % (folder(node, max(size, 200)), number) for number in range(size)))
 
     def start() -> Job:
         output = node.home / node.name()

@@ -125,7 +125,7 @@ declare_page("Leases", "leases", "Leases")
 declare_page("Approvals", "approvals", "Approvals")
 declare_page("Incidents", "incidents", "Incidents")
 declare_page("Reports", "reports", "Reports")
-declare_page("Audit", "audit", "olga")
+declare_page("Audit", "audit", '<table class="audit-records">')
 declare_page("Cluster", "cluster", "node0")
 
 
