@@ -80,7 +80,7 @@ pub enum JournalError {
     /// A complete line is not the expected record: it was modified, or does not link to its predecessor. A new
     /// incarnation starts a separate stream next to the damaged one.
     #[error(
-        "{path}: audit record at byte {at} is damaged: keep the file as evidence, run `keyward audit verify`; to continue with a new stream, raise the incarnation: `keyward operator repair new-audit-stream`"
+        "{path}: audit record at byte {at} is damaged: keep the file as evidence, run `keyward audit verify`; to continue with a new stream, raise the incarnation: `keyward operator repair -data=DIR new-audit-stream`"
     )]
     Damaged {
         /// The segment.

@@ -158,7 +158,7 @@ impl Stream {
         if name == journal.stream() && (differs || last > journal.head().0) {
             return Err(io::Error::other(format!(
                 "record {last} was changed or cut off after it entered the tree: keep the files as evidence; to \
-                 continue with a new stream, raise the incarnation: `keyward operator repair new-audit-stream`"
+                 continue with a new stream, raise the incarnation: `keyward operator repair -data=DIR new-audit-stream`"
             )));
         }
 

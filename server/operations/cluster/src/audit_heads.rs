@@ -155,7 +155,7 @@ pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
 
     Err(format!(
         "the audit stream {} {what}, or this is an older copy of the data directory\nkeep the files as evidence, and run \
-         `keyward audit verify --cluster` over them; to continue with a new stream, raise the incarnation: `keyward operator repair new-audit-stream`",
+         `keyward audit verify --cluster` over them; to continue with a new stream, raise the incarnation: `keyward operator repair -data=DIR new-audit-stream`",
         journal.stream()
     ))
 }
