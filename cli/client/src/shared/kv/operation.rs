@@ -30,6 +30,33 @@ pub(crate) const NOT_FOUND: &str = Code::SECRET_NOT_FOUND.as_str();
 /// The largest number that the server's own API takes: 2^53 - 1.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
+/// The obstacles of a dry run that the write meets too, and reports with its advice: a denial, a failed check-and-set,
+/// invalid input, and a secret whose state allows no such write.
+const MET_AGAIN: &[Code] = &[
+    Code::ACCESS_DENIED,
+    Code::INSUFFICIENT_SCOPE,
+    Code::STEP_UP_REQUIRED,
+    Code::BINDING_REQUIRED,
+    Code::APPROVAL_REQUIRED,
+    Code::CAS_MISMATCH,
+    Code::INVALID_FIELD,
+    Code::SECRET_NOT_FOUND,
+    Code::SECRET_VERSION_DELETED,
+    Code::SECRET_VERSION_DISABLED,
+    Code::SECRET_VERSION_DESTROYED,
+    Code::ROTATION_ACTIVE,
+];
+/// The failures that a later attempt may not meet.
+const OUTAGES: &[Code] = &[
+    Code::PROVIDER_UNAVAILABLE,
+    Code::PDP_UNAVAILABLE,
+    Code::AUDIT_UNAVAILABLE,
+    Code::UNAVAILABLE,
+    Code::NO_QUORUM,
+    Code::SEALED,
+    Code::RATE_LIMITED,
+];
+
 /// Sets a variable to this value. A large number, such as an id, becomes text, which keeps every digit.
 pub(crate) fn set(value: &Value) -> VariableEdit {
     let is_large = value.as_f64().is_some_and(|number| number.abs() > NUMBER_MAX);
@@ -128,7 +155,7 @@ pub(crate) fn findings_with(
 }
 
 /// The findings of each operation, from dry runs. `None` where the operation fails or the server has no dry run.
-/// With `projects`, a failure that the write would not repeat is a finding. A server without the check gives a
+/// With `projects`, a failure that the write may not repeat is a finding. A server without the check gives a
 /// warning for a change that may stop a start.
 pub(crate) fn preview(
     client: &Client,
@@ -200,15 +227,16 @@ fn preview_batch(
         if projects.is_empty() {
             return None;
         }
-        let may_pass = match result.code.as_deref().and_then(Code::parse) {
-            Some(Code::PROVIDER_UNAVAILABLE | Code::PDP_UNAVAILABLE | Code::UNAVAILABLE | Code::RATE_LIMITED) => true,
-            Some(Code::PAYLOAD_TOO_LARGE | Code::PROVIDER_NOT_SUPPORTED) | None => false,
-            // The write meets the same obstacle, such as a denial or a newer version, and reports it with its advice.
-            Some(_) => return None,
-        };
-        Some(vec![unchecked(result.cause().unwrap_or("the dry run has failed"), may_pass)])
+        let code = result.code.as_deref().and_then(Code::parse);
+        Some(vec![finding_of_failure(code, result.cause().unwrap_or("the dry run has failed"))?])
     };
     Ok((0..count).map(of_result).collect())
+}
+
+/// The finding for an operation whose dry run has failed. `None` if the write itself will be refused.
+fn finding_of_failure(code: Option<Code>, cause: &str) -> Option<Finding> {
+    let is_in = |codes: &[Code]| code.is_some_and(|code| codes.contains(&code));
+    (!is_in(MET_AGAIN)).then(|| unchecked(cause, is_in(OUTAGES)))
 }
 
 /// The finding for a dry run that has not checked the project.
@@ -305,4 +333,22 @@ pub(crate) fn name(client: &Client, secret: &SecretPath) -> Result<String, CliEr
         return Err(CliError::Usage("a cubbyhole holds whole secrets: use `keyward kv put` and `kv get`".into()));
     }
     Ok(name.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_check_refuses_the_write_unless_that_fails_too() {
+        let kind = |code| finding_of_failure(code, "the cause").map(|finding| finding.kind);
+        for code in [Code::INTERNAL, Code::AUDIT_UNAVAILABLE, Code::NO_QUORUM, Code::SEALED, Code::PROVIDER_FORBIDDEN] {
+            assert_eq!(kind(Some(code)), Some(HarmKind::Breaks), "{code}");
+        }
+        assert_eq!(kind(None), Some(HarmKind::Breaks), "a code of a later release");
+
+        for code in [Code::ACCESS_DENIED, Code::CAS_MISMATCH, Code::INVALID_FIELD] {
+            assert_eq!(kind(Some(code)), None, "{code}");
+        }
+    }
 }
