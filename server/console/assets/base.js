@@ -14,6 +14,7 @@
 //   .after-denial      In a form: hidden until one of its requests is denied.
 //   data-api           On a field: the API's name for it, if that differs. Errors show the field's label in its place.
 //   data-copy          On a button: copies the text of the element before it.
+//   data-fold          On a button: shows and hides the `.folded` element after it.
 //
 // Events: "keyward:content" on inserted HTML; "keyward:refused" on a form, with the error's `code` and a `retry` function.
 // `retry(accept)` repeats a request, and accepts the harm that a refusal has listed.
@@ -249,7 +250,7 @@ const keyward = (() => {
     const button = target.closest("button");
     if (button?.matches("[data-copy]")) copy(button.previousElementSibling.textContent, button).catch(() => flash(button, "Not copied"));
     if (button?.matches("[data-theme-switch]")) switchTheme();
-    if (button?.matches("[data-sections]")) button.ariaExpanded = button.ariaExpanded !== "true";
+    if (button?.matches("[data-sections], [data-fold]")) button.ariaExpanded = button.ariaExpanded !== "true";
   });
   document.addEventListener("input", ({ target }) => {
     if (target.form?.matches("[data-unsaved]")) unsaved.add(target.form);

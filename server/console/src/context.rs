@@ -312,7 +312,7 @@ impl Context {
                 notice.push_str(&format!(" Warning: {warning}"));
             }
         }
-        crate::view::prose(notice)
+        crate::view::prose_text(notice)
     }
 
     pub(crate) fn push_set_cookie(&self, value: HeaderValue) {

@@ -8,7 +8,7 @@ use keyward_model::text::spreadsheet_cell;
 use crate::call::Failure;
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
-use crate::view::prose;
+use crate::view::prose_text;
 
 /// The most rows of one file, which is made in memory.
 pub(crate) const EXPORT_ROWS_MAX: usize = 10_000;
@@ -53,8 +53,8 @@ impl Export {
     pub(crate) fn encode(&self) -> std::io::Result<Vec<u8>> {
         let mut writer = csv::Writer::from_writer(BYTE_ORDER_MARK.as_bytes().to_vec());
         writer.write_record(&self.headings)?;
-        let notes = self.notes.iter().map(|note| format!("Note: {}", prose(note)));
-        let gaps = self.gaps.iter().map(|gap| format!("Incomplete: {}", prose(gap)));
+        let notes = self.notes.iter().map(|note| format!("Note: {}", prose_text(note)));
+        let gaps = self.gaps.iter().map(|gap| format!("Incomplete: {}", prose_text(gap)));
         let remarks: Vec<_> = notes.chain(gaps).map(|remark| vec![Field::Text(remark)]).collect();
         for row in self.rows.iter().chain(&remarks) {
             writer.write_record((0..self.headings.len()).map(|column| match row.get(column) {

@@ -3,7 +3,7 @@
 use askama::Template;
 use keyward_api::outcome::{Accepted, Finding, HarmKind};
 
-use crate::prose::{Piece, commands, pieces};
+use crate::prose::{Prose, prose_with_code};
 
 /// The parameter of a form that lists the harm which the person has seen and accepts.
 pub(crate) const ACCEPT: &str = "accept";
@@ -22,9 +22,7 @@ impl askama::filters::HtmlSafe for Harm {}
 /// One finding of the list.
 struct Line {
     kind: Option<HarmKind>,
-    pieces: Vec<Piece>,
-    /// The commands of the steps that no page can take.
-    commands: Vec<String>,
+    sentence: Prose,
 }
 
 impl Harm {
@@ -50,9 +48,8 @@ impl Harm {
 
 impl Line {
     fn of(finding: &Finding) -> Self {
-        let text = finding.to_string();
         let kind = Some(finding.kind).filter(|kind| *kind != HarmKind::Other);
-        Self { kind, pieces: pieces(&text), commands: commands(&text) }
+        Self { kind, sentence: prose_with_code(finding) }
     }
 }
 
@@ -72,7 +69,7 @@ mod tests {
     fn the_command_of_a_step_without_a_page_is_folded_away() {
         let finding = Finding::new(HarmKind::Drops, "it would be lost").remedy("first run `keyward write a/b`");
         let html = Harm::of(vec![finding]).render().unwrap();
-        let (sentence, folded) = html.split_once("<details>").unwrap();
+        let (sentence, folded) = html.split_once(" <button").unwrap();
         assert!(sentence.ends_with("first use the command line") && folded.contains("keyward write a/b"), "{html}");
     }
 

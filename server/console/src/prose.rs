@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use askama::Template;
 use keyward_api::wording::with_paths;
 
 /// The first words of a command, and the place in the console that does the same. The first match counts.
@@ -90,11 +91,32 @@ const FLAGS: [&str; 13] = [
 const FIELDS: [(&str, &str); 2] = [("egressOnly", "limit to outgoing calls"), ("read_metadata", "read metadata")];
 
 /// A piece of a sentence.
-pub(crate) struct Piece {
-    pub(crate) text: String,
+struct Piece {
+    text: String,
     /// The text stood between backticks.
-    pub(crate) is_code: bool,
+    is_code: bool,
 }
+
+impl Piece {
+    /// The piece is a command whose step no page can take.
+    fn needs_terminal(&self) -> bool {
+        self.is_code
+            && self.text.starts_with("keyward ")
+            && place(&self.text).is_none()
+            && !PROGRAMS.iter().any(|start| begins(&self.text, start))
+    }
+}
+
+/// A sentence as HTML, in which a button unfolds each command that no page can replace. It may stand wherever text may,
+/// except in an attribute, a label, a link or a button, which take [`prose_text`].
+#[derive(Template)]
+#[template(path = "prose.html")]
+pub(crate) struct Prose {
+    pieces: Vec<Piece>,
+    has_names_as_code: bool,
+}
+
+impl askama::filters::HtmlSafe for Prose {}
 
 /// A text with paths in place of URIs, and without the backticks around names. It may contain users' words.
 pub(crate) fn plain(text: impl Display) -> String {
@@ -102,16 +124,29 @@ pub(crate) fn plain(text: impl Display) -> String {
 }
 
 /// Like [`plain`], for a sentence of the server. Its advice names the console's pages in place of commands and flags.
-pub(crate) fn prose(text: impl Display) -> String {
-    pieces(&text.to_string()).into_iter().map(|piece| piece.text).collect()
+pub(crate) fn prose(text: impl Display) -> Prose {
+    Prose { pieces: pieces(&text.to_string(), true), has_names_as_code: false }
 }
 
-/// The pieces of [`prose`], for a page that sets names apart.
-pub(crate) fn pieces(text: &str) -> Vec<Piece> {
+/// Like [`prose`], with names set apart as code.
+pub(crate) fn prose_with_code(text: impl Display) -> Prose {
+    Prose { has_names_as_code: true, ..prose(text) }
+}
+
+/// Like [`prose`], for a place that takes only text. A command that no page can replace stays in the sentence.
+pub(crate) fn prose_text(text: impl Display) -> String {
+    pieces(&text.to_string(), false).into_iter().map(|piece| piece.text).collect()
+}
+
+fn pieces(text: &str, folds_commands: bool) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
-    for piece in split(&with_paths(&without_terminal_advice(text))) {
+    for piece in split(&without_advice_of_flags(text)) {
+        // A command keeps its URIs, because it may not take a path.
+        let needs_terminal = piece.needs_terminal();
+        let piece = if needs_terminal { piece } else { Piece { text: with_paths(&piece.text), ..piece } };
+
         let field = || FIELDS.iter().find(|(field, _)| *field == piece.text).map(|(_, words)| *words);
-        let elsewhere = || has_no_page(&piece.text).then_some(COMMAND_LINE);
+        let elsewhere = || (needs_terminal && folds_commands).then_some(COMMAND_LINE);
         let Some(words) = place(&piece.text).or_else(field).or_else(elsewhere).filter(|_| piece.is_code) else {
             pieces.push(piece);
             continue;
@@ -121,14 +156,11 @@ pub(crate) fn pieces(text: &str) -> Vec<Piece> {
             before.text = leading_to(&before.text, words);
         }
         pieces.push(Piece { text: words.to_owned(), is_code: false });
+        if needs_terminal {
+            pieces.push(piece);
+        }
     }
     pieces
-}
-
-/// The commands for which [`pieces`] only names the command line, since no page can take their step.
-pub(crate) fn commands(text: &str) -> Vec<String> {
-    let quoted = split(&without_terminal_advice(text)).into_iter().filter(|piece| piece.is_code);
-    quoted.map(|piece| piece.text).filter(|command| has_no_page(command)).collect()
 }
 
 /// A backtick inside a word or path belongs to that name, and stays.
@@ -154,10 +186,6 @@ fn place(command: &str) -> Option<&'static str> {
     PLACES.iter().find(|(start, _)| begins(command, start)).map(|(_, place)| *place)
 }
 
-fn has_no_page(command: &str) -> bool {
-    command.starts_with("keyward ") && place(command).is_none() && !PROGRAMS.iter().any(|start| begins(command, start))
-}
-
 fn begins(command: &str, start: &str) -> bool {
     let rest = command.strip_prefix("keyward ").and_then(|words| words.strip_prefix(start));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
@@ -171,33 +199,23 @@ fn leading_to(text: &str, place: &str) -> String {
     replaced.unwrap_or_else(|| text.to_owned())
 }
 
-/// Leaves out each clause that advises a flag, and each alternative that no page offers. The first clause of a sentence
-/// states the fact, and stays.
-fn without_terminal_advice(text: &str) -> String {
+/// Leaves out each clause that advises a flag, unless it has a command that no page can replace. The first clause of a
+/// sentence states the fact, and stays.
+fn without_advice_of_flags(text: &str) -> String {
     let mut kept = String::new();
     let mut separator = "";
     let mut rest = text;
     loop {
         let end = rest.as_bytes().windows(2).position(|pair| matches!(pair, [b';' | b':' | b'.', b' ']));
         let (clause, after) = rest.split_at(end.unwrap_or(rest.len()));
-        if !matches!(separator, "; " | ": ") {
+        let is_first = !matches!(separator, "; " | ": ");
+        if is_first || !advises_flag(clause) || split(clause).iter().any(Piece::needs_terminal) {
             kept.extend([separator, clause]);
-        } else if !advises_flag(clause) {
-            kept.extend([separator, without_alternative(clause)]);
         }
 
         let Some((next, tail)) = after.split_at_checked(2) else { return kept };
         separator = next;
         rest = tail;
-    }
-}
-
-/// Leaves out the last way that a clause advises, if it is the only one that needs a terminal.
-fn without_alternative(clause: &str) -> &str {
-    let needs_terminal = |way: &str| split(way).iter().any(|piece| piece.is_code && has_no_page(&piece.text));
-    match clause.rsplit_once(", or ") {
-        Some((others, last)) if needs_terminal(last) && !needs_terminal(others) => others,
-        _ => clause,
     }
 }
 
@@ -221,21 +239,32 @@ mod tests {
             ("`keyward kv rollback -version=2 -key=NAME a/b` takes it", "an edit on the page of the secret takes it"),
             ("`keyward run` would not start", "keyward run would not start"),
         ] {
-            assert_eq!(prose(sentence), shown);
+            assert_eq!(prose(sentence).to_string(), shown);
+            assert_eq!(prose_text(sentence), shown);
         }
     }
 
     #[test]
-    fn a_command_without_a_page_is_no_part_of_a_sentence() {
-        let leak =
-            "it leaked: store a new one, or accept the risk with `keyward kv metadata patch -custom-metadata=a=b c`";
-        assert_eq!(prose(leak), "it leaked: store a new one");
-        assert!(commands(leak).is_empty());
+    fn a_command_without_a_page_is_folded_and_never_lost() {
+        for (sentence, start, command) in [
+            ("it leaked: store one, or run `COMMAND`", "it leaked: store one, or use", "keyward kv metadata patch a"),
+            ("it is old: upgrade it with `COMMAND`", "it is old: upgrade it on", "keyward kv enable-versioning"),
+            ("it waits; add -force, or run `COMMAND`", "it waits; add -force, or use", "keyward write a/b force=true"),
+            ("first run `COMMAND`", "first use", "keyward a-future-command keyward+kv2://kv/a"),
+        ] {
+            let sentence = sentence.replace("COMMAND", command);
+            let html = prose(&sentence).to_string();
+            let (shown, fold) = html.split_once(" <button").unwrap();
+            assert_eq!(shown, format!("{start} the command line"));
+            assert!(fold.contains("Show the command") && fold.ends_with(&format!(">{command}</code>")), "{html}");
+            assert_eq!(prose_text(&sentence), sentence.replace('`', ""));
+        }
+    }
 
-        let only_way = "it has no versions: upgrade the mount with `keyward kv enable-versioning`";
-        assert_eq!(prose(only_way), "it has no versions: upgrade the mount on the command line");
-        assert_eq!(commands(only_way), ["keyward kv enable-versioning"]);
-        assert_eq!(prose("first run `keyward a-future-command`"), "first use the command line");
+    #[test]
+    fn markup_stays_text() {
+        let html = prose("<b> is `<i>`: run `keyward write <u>`").to_string();
+        assert!(["<b>", "<i>", "<u>"].iter().all(|tag| !html.contains(tag)), "{html}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use keyward_model::Timestamp;
 use keyward_model::text::{printable, quoted};
 
 use crate::call::{PATH, push_parameter};
-pub(crate) use crate::prose::{plain, prose};
+pub(crate) use crate::prose::{plain, prose, prose_text, prose_with_code};
 
 /// A link to a page. It is relative, so that it works below any path prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,10 +10,12 @@ const FOREIGN: [&str; 7] = ["`", "pv_", "rule access-", "id:", "entity:", "keywa
 /// The commands that start a program or a session in a terminal.
 const TERMINAL_ONLY: [&str; 2] = ["run", "login"];
 
-/// The text of a page, without its equivalent commands and without source texts.
+/// The text of a page, without its equivalent and folded commands, and without source texts.
 fn text_of(page: &str) -> String {
     let mut page = page.to_owned();
-    for (start, end) in [(r#"<section class="commands""#, "</section>"), ("<pre", "</pre>")] {
+    for (start, end) in
+        [(r#"<section class="commands""#, "</section>"), (r#"<code class="folded""#, "</code>"), ("<pre", "</pre>")]
+    {
         while let Some(from) = page.find(start) {
             let length = page[from..].find(end).unwrap();
             page.replace_range(from..from + length, "");

@@ -107,7 +107,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         member
             .approver_warning
             .as_ref()
-            .map(|text| ("Needed as an approver", vec![Named::plain(crate::view::prose(text))])),
+            .map(|text| ("Needed as an approver", vec![Named::plain(crate::view::prose_text(text))])),
     );
     view.related.extend(member.login_until.clone().map(|end| ("Secret id ends", vec![Named::plain(end)])));
     if !member.secret_ids.is_empty() {

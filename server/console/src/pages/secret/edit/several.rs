@@ -72,9 +72,9 @@ pub(super) async fn save(context: &Context) -> Outcome {
         if report.written.is_empty() {
             return Err(explain(failure));
         }
-        report.failure = Some(Interruption { code: failure.code, message: crate::view::prose(failure.message) });
+        report.failure = Some(Interruption { code: failure.code, message: crate::view::prose_text(failure.message) });
     }
-    report.warnings = report.warnings.iter().map(crate::view::prose).collect();
+    report.warnings = report.warnings.iter().map(crate::view::prose_text).collect();
     let others = context.with_warnings(String::new());
     report.warnings.extend((!others.is_empty()).then(|| others.trim_start().to_owned()));
     Ok(if report.failure.is_some() { Reply::Unfinished(json!(report)) } else { Reply::Json(json!(report)) })
