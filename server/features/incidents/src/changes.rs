@@ -15,7 +15,7 @@ use keyward_api::audit::search::{PAGE_RECORDS_MAX, Page, SearchRequest};
 use keyward_api::incidents::Origins;
 use keyward_api::route::Call;
 use keyward_api::routes::audit::{RESOLVE_AUDIT_NAMES, SEARCH_AUDIT};
-use keyward_core::audit::origins::{self, OriginFilter, OriginRef};
+use keyward_core::audit::origins::{OriginFilter, OriginRef};
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
@@ -145,6 +145,11 @@ pub(crate) fn texts(origins: &[OriginRef]) -> Vec<String> {
     origins.iter().map(OriginRef::to_string).collect()
 }
 
+/// The origins of a record's caller.
+pub(crate) fn origins_of(found: &AuditRecord) -> Vec<OriginRef> {
+    found.auth.origins.iter().filter_map(|text| OriginRef::parse(text)).collect()
+}
+
 /// Whether a brief search finds a record that `is_wanted`; `None` if it could not search everything.
 pub(crate) async fn exists(
     run: &Run<'_>,
@@ -272,7 +277,7 @@ async fn read_page(
             continue;
         }
 
-        if filter.matches(&origins::of_record(&found.stored)) {
+        if filter.matches(&origins_of(found)) {
             record.principal.note_activity(at);
             issued::add(run, record, found);
             if issued::is_unstored(found) && found.action != "administer" {

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 use keyward_api::audit::record::Record as AuditRecord;
 use keyward_api::audit::search::SearchRequest;
 use keyward_api::incidents::{Change, Item, ItemState, Kind, Row, RowKind};
-use keyward_core::audit::origins::{of_all_epochs, of_record};
+use keyward_core::audit::origins::of_all_epochs;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::pipeline::endpoint::Engine;
@@ -147,7 +147,7 @@ pub(crate) async fn check_deleted(run: &Run<'_>, record: &Record, change: &Chang
     let origins = Some(changes::texts(&references));
     let query = SearchRequest { origins, since: record.summary.since.clone(), ..SearchRequest::default() };
     let own = changes::origin_filter(run, record)?.any;
-    let is_untraced = |found: &AuditRecord| !of_record(&found.stored).iter().any(|origin| own.contains(origin));
+    let is_untraced = |found: &AuditRecord| !changes::origins_of(found).iter().any(|origin| own.contains(origin));
     if is_settled || changes::exists(run, query, is_untraced).await? == Some(false) {
         return Ok(());
     }

@@ -12,6 +12,7 @@ use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::pause::Restored;
 use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
 use keyward_peers::rows;
 
 use super::{ask, exists};
@@ -94,7 +95,8 @@ async fn commands_begin(run: &Run<'_>, start: Option<Timestamp>) -> Result<Optio
     let joined = rows::nodes(run.worker.reader())?.iter().map(|(_, node)| node.joined).min();
     let Some(joined) = joined.filter(|joined| Some(*joined) > start) else { return Ok(None) };
     let until = Some(time(joined.plus_seconds(1)));
-    let query = SearchRequest { event: Some("SYS_CONFIG".to_owned()), until, ..SearchRequest::default() };
+    let query =
+        SearchRequest { event: Some(EventKind::SysConfig.name().to_owned()), until, ..SearchRequest::default() };
     let has_founder = exists(run, query, |found| found.change.object.as_deref() == Some("installation")).await?;
     Ok((has_founder != Some(true)).then_some(joined))
 }

@@ -79,7 +79,7 @@ impl Names {
     }
 
     async fn resolve(&mut self, run: &Run<'_>, incident: &str, found: &[&AuditRecord]) -> Result<(), Refusal> {
-        let all = found.iter().map(|found| reference(found));
+        let all = found.iter().map(|found| object_or_resource_ref(found));
         let unknown: BTreeSet<_> = all.filter(|it| it.starts_with(REFERENCE) && !self.0.contains_key(*it)).collect();
         for refs in Vec::from_iter(unknown).chunks(RESOLVED_MAX) {
             let request = ResolveRequest::of_names(refs.iter().copied().map(str::to_owned).collect(), Vec::new());
@@ -116,7 +116,7 @@ pub(super) async fn add(
         let engine = Registry::of(&run.worker.app).engine(found.engine.as_deref().unwrap_or_default());
         record.progress.search.has_authority_key |=
             found.is(EventKind::KeyExported) && engine.is_some_and(|engine| engine.certificates.is_some());
-        let uri = names.0.get(reference(found)).and_then(Option::as_deref);
+        let uri = names.0.get(object_or_resource_ref(found)).and_then(Option::as_deref);
         let mut change = Change { step_of: record.progress.search.commands.of_step(found), ..describe(found, uri) };
         // A review needs the users and roles that a command has touched.
         let is_needless_step = change.step_of.is_some() && !change.name.starts_with("auth/");
@@ -199,7 +199,8 @@ fn is_any(found: &AuditRecord, kinds: &[EventKind]) -> bool {
     found.event.is_some_and(|event| kinds.contains(&event))
 }
 
-fn reference(found: &AuditRecord) -> &str {
+/// The reference of the changed object, or else that of the request's resource.
+fn object_or_resource_ref(found: &AuditRecord) -> &str {
     found.change.reference.as_deref().or(found.resource_ref.as_deref()).unwrap_or_default()
 }
 
@@ -218,7 +219,7 @@ fn describe(found: &AuditRecord, uri: Option<&str>) -> Change {
         at: found.time().map(time).unwrap_or_default(),
         verb: format!("{stage}{verb}"),
         object: found.change.object.as_deref().unwrap_or(object).to_owned(),
-        name: uri.map_or(reference(found), |uri| uri.strip_prefix(OBJECTS).unwrap_or(uri)).to_owned(),
+        name: uri.map_or(object_or_resource_ref(found), |uri| uri.strip_prefix(OBJECTS).unwrap_or(uri)).to_owned(),
         step_of: None,
         record_id: found.id.clone().unwrap_or_default(),
     }

@@ -65,7 +65,7 @@ impl Evidence {
 
     /// Returns the path of the record's secret or object, or else its reference or kind.
     pub(super) fn name<'a>(&'a self, record: &'a Record) -> &'a str {
-        match reference(record) {
+        match resource_or_object_ref(record) {
             Some(reference) => self.names.get(reference).map_or(without_name(reference), String::as_str),
             None => record.change.object.as_deref().unwrap_or_default(),
         }
@@ -91,7 +91,7 @@ impl Evidence {
     }
 
     fn find_names(&mut self, session: &Session) -> Result<(), CliError> {
-        let refs: BTreeSet<_> = self.activity.iter().filter_map(|group| reference(&group.first)).collect();
+        let refs: BTreeSet<_> = self.activity.iter().filter_map(|group| resource_or_object_ref(&group.first)).collect();
         let refs: Vec<_> = refs.into_iter().filter(|reference| !self.names.contains_key(*reference)).collect();
         for refs in refs.chunks(REFS_MAX) {
             let refs = refs.iter().copied().map(str::to_owned).collect();
@@ -240,7 +240,8 @@ pub(super) fn id_of(record: &Record) -> &str {
     record.id.as_deref().unwrap_or_default()
 }
 
-pub(super) fn reference(record: &Record) -> Option<&str> {
+/// The reference of the request's resource, or else that of the changed object.
+pub(super) fn resource_or_object_ref(record: &Record) -> Option<&str> {
     record.resource_ref.as_deref().or(record.change.reference.as_deref())
 }
 

@@ -8,7 +8,7 @@ use keyward_api::audit::uris::without_name;
 use keyward_api::incidents::{Incident, Kind};
 use serde_json::json;
 
-use super::evidence::{id_of, reference};
+use super::evidence::{id_of, resource_or_object_ref};
 
 /// References and origins in one request. With more, the search is wider and this module selects.
 pub(super) const REFS_MAX: usize = 64;
@@ -65,7 +65,7 @@ impl<'a> Selection<'a> {
         let is_activity = self.incident.summary.kind == Kind::Secret || self.is_principals(record);
         let is_replacement = record.is_success()
             && CHANGES.contains(&record.action.as_str())
-            && reference(record).is_some_and(|reference| self.refs.contains(without_name(reference)));
+            && resource_or_object_ref(record).is_some_and(|reference| self.refs.contains(without_name(reference)));
         let is_new = (is_activity || is_replacement) && self.seen.insert(id_of(record).to_owned());
         if is_new && is_activity {
             add_to_group(&mut self.activity, record);
@@ -97,7 +97,7 @@ fn add_to_group(groups: &mut BTreeMap<String, Group>, record: &Record) {
     // The caller and the source count with all their members.
     let fields = ["event", "action", "outcome", "kv_version", "subject", "source"].map(|name| record.stored.get(name));
     let change = &record.change;
-    let key = json!([fields, change.object, change.verb, reference(record).map(without_name)]).to_string();
+    let key = json!([fields, change.object, change.verb, resource_or_object_ref(record).map(without_name)]).to_string();
     let group = groups.entry(key).or_insert_with(|| Group { first: record.clone(), last: record.clone(), count: 0 });
     group.count += record.rollup.as_ref().map_or(1, |rollup| rollup.count);
     if record.ts <= group.first.ts {
