@@ -27,7 +27,7 @@ pub(crate) async fn stale(selection: &Selection<'_>) -> Result<Encoded, Refusal>
         }
     })
     .await?;
-    head(selection, hidden)?.encode(rows, |a, b| by_deadline(a, b)).await
+    head(selection, hidden)?.encode(rows, |a, b| by_deadline(a, b))
 }
 
 pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
@@ -36,7 +36,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
     let mut head = head(selection, hidden)?;
     // It lists every secret, whatever the period.
     head.summary.since = None;
-    head.encode(rows, |a, b| by_deadline(a, b)).await
+    head.encode(rows, |a, b| by_deadline(a, b))
 }
 
 pub(crate) async fn by_owner(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
@@ -59,7 +59,6 @@ pub(crate) async fn by_owner(selection: &Selection<'_>) -> Result<Encoded, Refus
     let rows: Vec<_> = owners.into_iter().map(|(owner, sum)| OwnerRotations { owner, ..sum }).collect();
     let head = head(selection, hidden)?;
     head.encode(rows, |a, b| (b.overdue + b.failed, b.owner.is_some()).cmp(&(a.overdue + a.failed, a.owner.is_some())))
-        .await
 }
 
 /// Static roles are left out, since they cannot have an owner.
@@ -84,7 +83,7 @@ pub(crate) async fn unowned(selection: &Selection<'_>) -> Result<Encoded, Refusa
         .await?;
 
     let head = Head::new(selection).with_skipped_mounts()?;
-    head.encode(rows, |a, b| b.classification.cmp(&a.classification).then_with(|| a.secret.cmp(&b.secret))).await
+    head.encode(rows, |a, b| b.classification.cmp(&a.classification).then_with(|| a.secret.cmp(&b.secret)))
 }
 
 /// Visits the admitted secrets and static roles that have a current value, and counts the hidden ages.

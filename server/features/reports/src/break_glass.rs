@@ -107,7 +107,7 @@ pub(crate) async fn report(context: &Context<'_>, selection: &Selection<'_>) -> 
 
     let people = rows.iter().flat_map(|row| row.approvers.iter().chain(&row.reviewer).chain([&row.requester]));
     head.name_people(people.collect()).await?;
-    head.encode(rows, |a, b| (&b.id, &a.secret).cmp(&(&a.id, &b.secret))).await
+    head.encode(rows, |a, b| (&b.id, &a.secret).cmp(&(&a.id, &b.secret)))
 }
 
 /// Corrects the rows whose credentials another secret serves.

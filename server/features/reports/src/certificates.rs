@@ -108,7 +108,7 @@ pub(crate) async fn report(selection: &Selection<'_>, input: &Input) -> Result<E
     }
 
     head.name_people(rows.iter().filter_map(|row| row.requested_by.as_ref()).collect()).await?;
-    head.encode(rows, |a, b| (a.status, &a.not_after, &a.serial).cmp(&(b.status, &b.not_after, &b.serial))).await
+    head.encode(rows, |a, b| (a.status, &a.not_after, &a.serial).cmp(&(b.status, &b.not_after, &b.serial)))
 }
 
 /// Whether the certificate's role is below the prefix.

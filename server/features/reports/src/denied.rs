@@ -80,7 +80,6 @@ pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result
         let names = (&a.principal, &a.secret, &a.route, &a.action, &a.reason);
         b.denials.cmp(&a.denials).then_with(|| names.cmp(&(&b.principal, &b.secret, &b.route, &b.action, &b.reason)))
     })
-    .await
 }
 
 /// Gives renamed principals their present names, and adds up the rows that then coincide.

@@ -106,7 +106,6 @@ pub(crate) async fn report(
         let rank = |row: &Exposure| (row.seen != Some(true), row.seen.is_some(), Reverse(row.classification));
         (rank(a), &a.secret, b.version).cmp(&(rank(b), &b.secret, a.version))
     })
-    .await
 }
 
 /// The versions that were read, and the rows of the secrets that have lost readers at a limit.

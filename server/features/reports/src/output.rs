@@ -126,8 +126,8 @@ impl<'s, 'a> Head<'s, 'a> {
         self.summary.notes.push(text.into());
     }
 
-    /// Sorts and encodes the rows, on another thread.
-    pub(crate) async fn encode<R: Serialize + Send + 'static>(
+    /// Sorts and encodes the rows.
+    pub(crate) fn encode<R: Serialize + Send>(
         mut self,
         mut rows: Vec<R>,
         order: fn(&R, &R) -> Ordering,
@@ -154,15 +154,12 @@ impl<'s, 'a> Head<'s, 'a> {
 
         let total = rows.len() as u64;
         let summary = Summary { checked, total, incomplete: !self.summary.gaps.is_empty(), ..self.summary };
-        let encoded = off_thread(move || {
-            rows.sort_by(order);
-            let text = Text::of(rows);
-            if checked >= LARGE_SECRETS {
-                keyward_crypto::memory::release_unused();
-            }
-            text.map(|rows| Encoded { summary, rows })
-        });
-        encoded.await?.map_err(Refusal::internal)
+        rows.sort_by(order);
+        let text = Text::of(rows);
+        if checked >= LARGE_SECRETS {
+            keyward_crypto::memory::release_unused();
+        }
+        Ok(Encoded { summary, rows: text.map_err(Refusal::internal)? })
     }
 }
 
@@ -171,7 +168,7 @@ pub(crate) fn time(at: Timestamp) -> String {
     at.rfc3339_seconds()
 }
 
-/// Runs work that would hold up the requests of this thread.
+/// Runs long work of incidents' jobs and of the metrics, which have no side worker.
 pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::internal("the work of a report was cancelled"))
 }

@@ -51,7 +51,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
     let mut head = Head::new(selection).with_numbers(&coverage);
     head.name_people(rows.iter().flat_map(|row| &row.top_principals).collect()).await?;
     head.summary.notes.extend(dropped(others));
-    head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.secret.cmp(&b.secret))).await
+    head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.secret.cmp(&b.secret)))
 }
 
 pub(crate) async fn by_principal(selection: &Selection<'_>, containing: &str) -> Result<Encoded, Refusal> {
@@ -79,7 +79,7 @@ pub(crate) async fn by_principal(selection: &Selection<'_>, containing: &str) ->
     let mut head = Head::new(selection).with_numbers(&coverage);
     head.name_people(rows.iter().map(|row| &row.principal).collect()).await?;
     head.summary.gaps.extend(dropped(others));
-    head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.principal.cmp(&b.principal))).await
+    head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.principal.cmp(&b.principal)))
 }
 
 pub(crate) async fn controls(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
@@ -121,7 +121,7 @@ pub(crate) async fn controls(selection: &Selection<'_>) -> Result<Encoded, Refus
             .push(format!("{} reads were counted without their controls, and are left out", all - sum.known));
     }
 
-    head.encode(rows, |_, _| Ordering::Equal).await
+    head.encode(rows, |_, _| Ordering::Equal)
 }
 
 /// The reads and the last read of each principal of a secret, over all versions. Sorted by name.

@@ -65,5 +65,5 @@ pub(crate) async fn report(selection: &Selection<'_>) -> Result<Encoded, Refusal
             "unread secrets that are younger than the period are left out ({younger}): try a later `since`"
         ));
     }
-    head.encode(rows, |a, b| (&a.last_read, &a.secret).cmp(&(&b.last_read, &b.secret))).await
+    head.encode(rows, |a, b| (&a.last_read, &a.secret).cmp(&(&b.last_read, &b.secret)))
 }
