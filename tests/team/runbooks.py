@@ -16,8 +16,7 @@ from fixture import machines, runbook
 from fixture.production import Production
 from procedures import access, audit, keys, nodes, recovery
 
-# A search of the audit log fails beside a damaged file, so `access` precedes `audit`.
-PROCEDURES = [*nodes.PROCEDURES, *recovery.PROCEDURES, *access.PROCEDURES, *audit.PROCEDURES, *keys.PROCEDURES]
+PROCEDURES = [*nodes.PROCEDURES, *recovery.PROCEDURES, *audit.PROCEDURES, *access.PROCEDURES, *keys.PROCEDURES]
 # The sections that are no runbook for these nodes, with the reason.
 NO_RUNBOOKS = {
     ("cluster.md", "With the local CA"): "another kind of installation",

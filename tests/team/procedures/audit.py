@@ -34,12 +34,17 @@ def deleted_audit_files(team: Production) -> None:
 
 
 def damaged_audit_log(team: Production) -> None:
-    runbook = Runbook(team, "runbooks.md", "Only the audit log")
     node = team.follower()
-    damage = f"printf '?' | dd conv=notrunc status=none of=$(ls {AUDIT}/*.jsonl | tail -n 1)"
-    node.script(f"systemctl stop keyward; {damage}; systemctl start keyward").refused("is damaged")
+    damaged = node.script(f"systemctl stop keyward; cd {AUDIT}; ls *.jsonl | tail -n 1").succeeded().text.split()[-1]
+    runbook = Runbook(team, "runbooks.md", "Only the audit log", {"FILE": damaged})
+    damage = f"printf '?' | dd conv=notrunc status=none of={AUDIT}/{damaged}"
+    node.script(f"{damage}; systemctl start keyward").refused("is damaged")
     runbook.run(node, runbook.command("new-audit-stream"))
     node.script("systemctl start keyward").succeeded()
+
+    runbook.run(node, *runbook.blocks[0])
+    team.await_health()
+    runbook.attempt(node, "keyward audit search -since=1h").shows("success").lacks("damaged lines")
 
 
 def sink_lost_its_records(team: Production) -> None:
