@@ -125,8 +125,24 @@ declare_page("Leases", "leases", "Leases")
 declare_page("Approvals", "approvals", "Approvals")
 declare_page("Incidents", "incidents", "Incidents")
 declare_page("Reports", "reports", "Reports")
-declare_page("Audit", "audit", '<table class="audit-records">')
 declare_page("Cluster", "cluster", "node0")
+
+
+@own_row("console: Audit", *SECRETS, scene=team, jobs_max=20)
+def _(node: Node, size: int) -> Jobs:
+    administrator = team(node, size).administrator
+    browser = Browser(node.connection, administrator)
+
+    def show() -> None:
+        # The page's header has her name too.
+        if "olga" not in browser.open("audit").partition('<table class="audit-records">')[2]:
+            raise Failure("the newest audit records do not name olga")
+
+    def after_her_read() -> Callable[[], None]:
+        node.get("secret/data/prod/app0", KEY, token=administrator)()
+        return show
+
+    return after_her_read
 
 
 def declare_command(name: str, arguments: str, expect: str, *, is_daily: bool = False, status: int = 0) -> None:

@@ -86,6 +86,7 @@ fn postgres_keeps_an_application_working() {
     set_up(root, &database);
     for check in [
         two_users::no_query_fails,
+        two_users::accepted_harm_locks_out_the_idle_user,
         two_users::completion_waits_for_a_connection,
         two_users::a_password_works_while_a_secret_has_a_copy,
         two_users::doctor_names_the_copy_that_a_role_waits_for,

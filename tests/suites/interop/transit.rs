@@ -21,7 +21,10 @@ fn application_data_is_encrypted_as_in_the_guide() {
     let page = suite::read(suite::root().join("docs/guides").join(GUIDE));
     let block = |language: &str| page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
     let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
-    guide::run(GUIDE, &server, folder.path(), &[]);
+    // The program gets the token of the guide's machine.
+    let allow = "$ keyward access allow orders use transit/orders\n";
+    let with_token = format!("{allow}$ (. ./orders.sh; keyward print token) > orders.token\n");
+    guide::run(GUIDE, &server, folder.path(), &[(allow, with_token.as_str())]);
 
     let program = format!("{}\ndata = os.urandom(1 << 20)\nassert decrypt(*encrypt(data)) == data", block("python"));
     let token = suite::read(folder.path().join("orders.token")).trim().to_owned();

@@ -63,10 +63,26 @@ pub(super) fn no_query_fails(root: &mut Client, database: &Database) {
 
     let log = database.statement_log();
     assert!([first, second, third].iter().all(|account| !log.contains(&account.password)));
-    assert_says(root.delete("db/static-roles/app?force=used"), 400, "the kinds of harm are");
-    root.delete("db/static-roles/app?force=exposes,in-use").expect(204);
+    root.delete("db/static-roles/app").expect(204);
     assert_eq!(database.accounts(), [""; 0]);
     database.sql("DROP TABLE shared");
+}
+
+pub(super) fn accepted_harm_locks_out_the_idle_user(root: &mut Client, database: &Database) {
+    root.post("db/static-roles/forced", &role("forced", "720h")).expect(204);
+    let first = Account::read(root, "forced");
+    let session = database.login(&first.name, &first.password).unwrap();
+    root.post("db/rotate-role/forced", &json!({})).expect(204);
+    assert_says(root.post("db/rotate-role/forced", &json!({})), 400, "nothing was rotated: user forced_a");
+
+    root.post("db/rotate-role/forced", &json!({ "force": "in-use" })).expect(204);
+    let third = Account::read(root, "forced");
+    assert!(third.name == first.name && third.works(database) && !first.works(database));
+    drop(session);
+
+    assert_says(root.delete("db/static-roles/forced?force=used"), 400, "the kinds of harm are");
+    root.delete("db/static-roles/forced?force=exposes,in-use").expect(204);
+    assert_eq!(database.accounts(), [""; 0]);
 }
 
 pub(super) fn completion_waits_for_a_connection(root: &mut Client, database: &Database) {
