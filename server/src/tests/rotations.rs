@@ -136,6 +136,7 @@ fn a_rotation_waits_for_the_readers_of_the_old_version_and_is_audited() {
         assert_eq!(promoted["warnings"], json!(["promoted 600 s before the end of the canary"]));
         assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
         assert_eq!(web.read("").await, new);
+        assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
         clock.advance(1160);
         assert_eq!(web.read("?alias=previous").await["key"], "old-value");
         assert_eq!(turn(root.0).await, 0);

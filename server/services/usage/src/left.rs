@@ -65,7 +65,7 @@ impl OldValue<'_> {
 impl TokenHistory<'_> {
     fn has_left(&self) -> bool {
         let [old] = self.old.as_slice() else { return false };
-        old.reads == 1 && self.new.iter().any(|new| new.last_read >= old.last_read && covers(new.version, old.version))
+        old.reads == 1 && self.new.iter().any(|new| new.last_read > old.last_read && covers(new.version, old.version))
     }
 }
 
