@@ -53,10 +53,6 @@ fn assert_preserved(before: &Value, now: &Value, at: &str) {
         (Value::Array(before), Value::Array(now)) if before.len() == now.len() => {
             before.iter().zip(now).for_each(|(before, now)| assert_preserved(before, now, at));
         }
-        // The changelog lists this wording of a request's summary.
-        (Value::String(summary), _) if summary.starts_with("issue_lease keyward+db://") => {
-            assert_eq!(*now, summary.replacen("issue_lease", "get credentials from", 1), "{at}");
-        }
         _ => assert_eq!(before, now, "{at}"),
     }
 }
@@ -71,11 +67,29 @@ fn replay(server: &Server, exchange: &Value) -> (Value, Value) {
     (serde_json::from_str(text("answer")).unwrap(), now)
 }
 
-/// Replays the requests recorded against the original server and compares the responses.
+/// Gives a request's recorded summary the wording that the changelog lists.
+fn reword(recorded: &mut Value) {
+    match recorded {
+        Value::Object(members) => members.values_mut().for_each(reword),
+        Value::Array(items) => items.iter_mut().for_each(reword),
+        Value::String(summary) if summary.starts_with("issue_lease keyward+db://") => {
+            *summary = summary.replacen("issue_lease", "get credentials from", 1);
+        }
+        _ => {}
+    }
+}
+
+/// Replays the requests recorded against the original server and compares this release's responses.
 fn compare(server: &Server, responses: &[Value]) {
+    compare_after(reword, server, responses);
+}
+
+/// Like [`compare`], for a release that words its responses as `change` does.
+fn compare_after(change: fn(&mut Value), server: &Server, responses: &[Value]) {
     for exchange in responses {
         let path = exchange["path"].as_str().unwrap();
         let (mut before, now) = replay(server, exchange);
+        change(&mut before);
         // The changelog lists this too: a folder's schedule that names no key leaves the value to its owner.
         if before["schedule"]["generated_only"] == true && before["secret"].is_object() {
             assert!(now["secret"]["error"].to_string().contains("no key is named"), "{now}");
@@ -292,7 +306,7 @@ fn the_previous_release_and_this_one_take_turns_on_one_data_directory() {
     for version in 1..=6 {
         let is_older = version % 2 == 0;
         let mut server = if is_older { Server::of_release(&older, &data) } else { Server::durable(&data) };
-        compare(&server, reads);
+        compare_after(if is_older { |_| {} } else { reword }, &server, reads);
         let mut client = server.client().with_token(root);
         let written = client.post("deep/er/data/new", &json!({"data": {"version": version}})).expect(200).json();
         assert_eq!(written["data"]["version"], version);
