@@ -230,7 +230,8 @@ class Client(unittest.TestCase):
         def shows(text):
             while select.select([keyboard], [], [], 0)[0]:
                 screen.extend(os.read(keyboard, 4096))
-            return text in screen
+            # Wine's console puts escape sequences between the characters of a word.
+            return text in re.sub(rb"\x1b\[[0-9;?]*[A-Za-z]", b"", screen)
 
         self.wait_for(lambda: shows(b"B:"))
         os.write(keyboard, b"hunter2\r")
